@@ -2,7 +2,17 @@ import js from "@eslint/js";
 import { defineConfig } from "eslint/config";
 import typescript from "typescript-eslint";
 
-const globals = ["AbortController", "AbortSignal", "Buffer", "URL", "fetch", "performance", "process", "setImmediate"];
+const globals = [
+  "AbortController",
+  "AbortSignal",
+  "Buffer",
+  "URL",
+  "fetch",
+  "performance",
+  "process",
+  "queueMicrotask",
+  "setImmediate",
+];
 
 export default defineConfig(
   { ignores: ["dist", "src/openapi.ts"] },

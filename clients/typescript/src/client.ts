@@ -8,7 +8,7 @@ import { type Selection, watchKeys } from "./config/watch.js";
 import { ClosedError } from "./errors.js";
 import { bodyOf } from "./http/replies.js";
 import { Transport } from "./http/transport.js";
-import { OpenConfig, openLiveConfig } from "./live/config.js";
+import { type OpenConfigs, openLiveConfig } from "./live/config.js";
 import { acquire } from "./locks/acquire.js";
 import type { CallSite, Claim } from "./locks/claim.js";
 import { LockContext } from "./locks/context.js";
@@ -24,7 +24,7 @@ const ACQUIRE_OPTIONS = { signal: "signal", waitMs: "wait", ttlMs: "count", sess
 
 /** The last arguments of a method that runs work: the work, with or without options before it. */
 type Block<Options, Held, Result> =
-  [work: locks.Work<Held, Result>] | [options: Options, work: locks.Work<Held, Result>];
+  [work: locks.Work<Held, Result>] | [options: Options | undefined, work: locks.Work<Held, Result>];
 
 /**
  * A connection to one namespace of a cluster. Make one for the whole process.
@@ -36,6 +36,7 @@ export class Client implements AsyncDisposable {
   readonly #transport: Transport;
   readonly #locks: LockContext;
   readonly #store: Store;
+  readonly #configs: OpenConfigs = new Set();
   /** Ends acquires and watches. Reads and writes go on until the blocks have ended, for their clean-up. */
   readonly #closing = new AbortController();
   readonly #closed = new AbortController();
@@ -58,6 +59,7 @@ export class Client implements AsyncDisposable {
 
   /** Acquires a lock, for `await using` or an explicit `release`. */
   async lock(name: string, options: locks.LockOptions = {}): Promise<locks.Lock> {
+    refuseWork(arguments.length, "withLock");
     return new LockHandle(await this.#lock(name, options, { origin: new Error(), hasCallback: false }));
   }
 
@@ -72,6 +74,7 @@ export class Client implements AsyncDisposable {
   }
 
   async lockSet(members: readonly locks.LockSetMember[], options: locks.AcquireOptions = {}): Promise<locks.LockSet> {
+    refuseWork(arguments.length, "withLockSet");
     return new LockSetHandle(await this.#lockSet(members, options, { origin: new Error(), hasCallback: false }));
   }
 
@@ -87,6 +90,7 @@ export class Client implements AsyncDisposable {
 
   /** Waits until this process leads an election. */
   async campaign(name: string, options: locks.CampaignOptions = {}): Promise<locks.Leadership> {
+    refuseWork(arguments.length, "withLeadership");
     const [, leadership] = await this.#campaign(name, options, { origin: new Error(), hasCallback: false });
     return leadership;
   }
@@ -94,7 +98,7 @@ export class Client implements AsyncDisposable {
   async leader(name: string, options: CallOptions = {}): Promise<locks.Leader | undefined> {
     checkOptions(options, { signal: "signal" });
     const signals = [options.signal, this.#closed.signal];
-    const reply = await this.#transport.send(electionRequest(this.#transport, name), { signals });
+    const reply = await this.#transport.send(electionRequest(this.#transport, name), { signals, lane: "store" });
     return leaderOf(bodyOf(reply, "ElectionView"));
   }
 
@@ -150,18 +154,21 @@ export class Client implements AsyncDisposable {
 
   /** Keeps the keys of some prefixes in memory. A later prefix overrides an earlier one. */
   liveConfig(prefixes: string | readonly string[], options: LiveOptions = {}): Promise<LiveConfig> {
-    return openLiveConfig(this.#transport, prefixes, options, this.#closing.signal);
+    return openLiveConfig(this.#transport, prefixes, options, {
+      closing: this.#closing.signal,
+      configs: this.#configs,
+    });
   }
 
   /** Signals the end of all locks, waits up to 5 s for their work, and ends all sessions, watches and live configs. */
   async close(options: CloseOptions = {}): Promise<void> {
-    checkOptions(options, { keepSessions: "boolean" });
-    const reports = OpenConfig.of(this.#transport).map((live) => live.close());
+    checkOptions(options, { keepSessions: "boolean", error: "any" });
+    const reports = [...this.#configs].map((live) => live.close(options.error));
     await Promise.all([...reports, this.#close(options)]);
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
-    const stops = OpenConfig.of(this.#transport).map((live) => live[Symbol.asyncDispose]());
+    const stops = [...this.#configs].map((live) => live[Symbol.asyncDispose]());
     await Promise.all([...stops, this.#close({})]);
   }
 
@@ -216,7 +223,14 @@ export class Client implements AsyncDisposable {
 }
 
 function splitBlock<Options, Held, Result>(block: Block<Options, Held, Result>): [Options, locks.Work<Held, Result>] {
-  const [options, work] = block.length === 1 ? [{} as Options, block[0]] : block;
+  const [options = {} as Options, work] = block.length === 1 ? [undefined, block[0]] : block;
   checkArgument("the last argument", work, "function");
   return [options, work];
+}
+
+/** A callback that was ignored would leave the lock held for ever. */
+function refuseWork(argumentCount: number, instead: string): void {
+  if (argumentCount > 2) {
+    throw new TypeError(`there are too many arguments: to pass a callback, use ${instead}`);
+  }
 }

@@ -2,6 +2,10 @@
 
 import os from "node:os";
 import { performance } from "node:perf_hooks";
+import timers from "node:timers";
+
+// The fake timers of a program's tests replace the globals, and would stop the renewals.
+const { setTimeout, clearTimeout } = timers;
 
 const TIMEOUT_MAX_MS = 2 ** 31 - 1;
 const WALL_JUMP_MS = 5;

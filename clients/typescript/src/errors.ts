@@ -131,7 +131,8 @@ const CLASSES = new Map<string, typeof HoldfastError>([
 export function fromProblem(problem: Problem, applied: Applied = problem.applied): HoldfastError {
   const kind = CLASSES.get(problem.code) ?? (problem.status >= 500 ? UnavailableError : HoldfastError);
   const hint = problem.hint === undefined ? "" : `\n${problem.hint}`;
-  return new kind(`${problem.code}: ${problem.detail}${hint}`, { problem, applied });
+  const earlier = applied === problem.applied ? "" : "; an earlier attempt may have been applied";
+  return new kind(`${problem.code}: ${problem.detail}${earlier}${hint}`, { problem, applied });
 }
 
 /** Returns the error of a call that was cancelled for this reason. */

@@ -1,5 +1,7 @@
 /// <reference lib="esnext.disposable" preserve="true" />
 
+import "./dispose.js";
+
 export type * from "./api/client.js";
 export type * from "./api/config.js";
 export type * from "./api/live.js";

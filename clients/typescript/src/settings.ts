@@ -66,7 +66,9 @@ function variable(name: string): string | undefined {
 
 function podFile(name: string): string | undefined {
   const path = join(variable("POD_DIR") ?? POD_DIR, name);
-  return existsSync(path) ? path : undefined;
+  // Under Node's permission model, even a look at a forbidden path throws.
+  const { permission } = process as { permission?: { has(scope: string, path: string): boolean } };
+  return permission?.has("fs.read", path) !== false && existsSync(path) ? path : undefined;
 }
 
 function podText(name: string): string | undefined {

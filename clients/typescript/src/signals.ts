@@ -79,26 +79,33 @@ export class Notifier {
  * Makes every check of a signal call `poll` first. After a blocked event loop, the program's own code runs before any
  * timer that could abort the signal.
  */
-export function pollOnRead(signal: AbortSignal, poll: () => void, onReasonRead?: () => void): AbortSignal {
-  function read(property: "aborted" | "reason"): unknown {
-    poll();
-    return Reflect.get(AbortSignal.prototype, property, signal);
-  }
-  function reason(): unknown {
-    const value = read("reason");
-    if (value !== undefined) {
-      onReasonRead?.();
+export function pollOnRead(signal: AbortSignal, poll: () => void, onThrow?: () => void): AbortSignal {
+  let isPolling = false;
+  function afterPoll(read: () => unknown): unknown {
+    // Aborting the signal reads it too.
+    if (!isPolling) {
+      isPolling = true;
+      poll();
+      isPolling = false;
     }
-    return value;
+    return read();
   }
+  const getter = (name: string) => (): unknown => afterPoll(() => Reflect.get(AbortSignal.prototype, name, signal));
   function throwIfSo(): void {
-    if (read("aborted")) {
-      throw reason();
+    if (signal.aborted) {
+      onThrow?.();
+      throw signal.reason;
     }
+  }
+  // In newer versions of Node, `AbortSignal.any` reads this field instead of `aborted`.
+  const field = Object.getOwnPropertySymbols(signal).find((symbol) => symbol.description === "kAborted");
+  if (field !== undefined) {
+    let value: unknown = Reflect.get(signal, field);
+    Object.defineProperty(signal, field, { get: () => afterPoll(() => value), set: (next: unknown) => (value = next) });
   }
   return Object.defineProperties(signal, {
-    aborted: { get: () => read("aborted"), configurable: true },
-    reason: { get: reason, configurable: true },
+    aborted: { get: getter("aborted"), configurable: true },
+    reason: { get: getter("reason"), configurable: true },
     throwIfAborted: { value: throwIfSo, configurable: true, writable: true },
   });
 }

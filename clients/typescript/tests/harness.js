@@ -1,6 +1,7 @@
 // Real nodes, a proxy that can fail, and child processes.
 import assert from "node:assert/strict";
 import { execFile, spawn } from "node:child_process";
+import { randomInt } from "node:crypto";
 import { once } from "node:events";
 import { mkdtempSync, rmSync } from "node:fs";
 import net from "node:net";
@@ -70,9 +71,8 @@ async function listen(server) {
 /** Starts a cluster of one node, which ends with this process. */
 export async function startNode({ secure = false } = {}) {
   for (let attempt = 1; ; attempt += 1) {
-    const probe = net.createServer();
-    const port = await listen(probe);
-    await once(probe.close(), "close");
+    // Above the ports that Linux gives to connections.
+    const port = randomInt(61_000, 65_000);
     const dir = scratch();
     const flags = ["--nodes=1", `--base-port=${port}`, `--data-dir=${dir}`, ...(secure ? ["--secure"] : [])];
     const child = start(BINARY, ["dev", ...flags]);
@@ -81,7 +81,7 @@ export async function startNode({ secure = false } = {}) {
       [child, child.stdin, child.stdout, child.stderr].forEach((handle) => handle.unref());
       return new Node(port, secure ? join(dir, "secure") : undefined);
     }
-    // The three ports after the first may be taken.
+    // Another node may have one of its ports.
     assert(attempt < 5, child.output);
   }
 }
@@ -125,10 +125,11 @@ class Node {
 }
 
 class Proxy {
-  /** `pass`, `freeze`, `drop-responses` or `refuse`. */
+  /** `pass`, `trickle` (at 160 kB/s), `freeze`, `drop-responses` or `refuse`. */
   mode = "pass";
   /** All that clients have sent. */
   sent = "";
+  peakConnections = 0;
   #sockets = new Set();
 
   constructor(port) {
@@ -147,6 +148,7 @@ class Proxy {
       [node, client],
     ]) {
       this.#sockets.add(from);
+      this.peakConnections = Math.max(this.peakConnections, Math.ceil(this.#sockets.size / 2));
       from.setNoDelay().unref();
       from.on("error", () => undefined);
       from.on("close", () => this.#sockets.delete(from) && to.end());
@@ -154,6 +156,9 @@ class Proxy {
         this.sent += from === client ? chunk : "";
         if (this.mode === "refuse") {
           client.destroy();
+        } else if (this.mode === "trickle") {
+          to.write(chunk);
+          sleep(chunk.length / 160, from.pause()).then(() => from.resume());
         } else if (this.mode === "pass" || (this.mode === "drop-responses" && from === client)) {
           to.write(chunk);
         }

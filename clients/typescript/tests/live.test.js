@@ -5,7 +5,7 @@ import { test } from "node:test";
 
 import { ConfigError } from "holdfast-client";
 
-import { eventually, scratch, startNode } from "./harness.js";
+import { blockEventLoop, eventually, scratch, startNode } from "./harness.js";
 
 const node = await startNode();
 
@@ -71,6 +71,11 @@ test("a program starts from its cache file while the cluster is silent, and catc
   assert.equal(statSync(cacheFile).mode & 0o777, 0o600);
   assert.deepEqual(readdirSync(dirname(cacheFile)), ["config.json"]);
 
+  await client.put("cached/port", "0");
+  const afterBlock = client.liveConfig("cached/", { cacheFile, once: true });
+  blockEventLoop(2_200);
+  assert.equal((await afterBlock).text("port"), "0");
+
   await client.put("cached/port", "2");
   const proxy = await node.proxy();
   proxy.mode = "refuse";
@@ -79,7 +84,7 @@ test("a program starts from its cache file while the cluster is silent, and catc
     offline.liveConfig("cached/", { cacheFile }),
     assert.rejects(offline.liveConfig("another/", { cacheFile }), { name: "UnavailableError" }),
   ]);
-  assert.deepEqual([config.text("port"), config.current.items.get("bytes").value], ["1", Buffer.of(255)]);
+  assert.deepEqual([config.text("port"), config.current.items.get("bytes").value], ["0", Buffer.of(255)]);
   proxy.mode = "pass";
   await eventually(() => config.text("port") === "2");
   await offline.close();

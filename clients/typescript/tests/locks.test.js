@@ -18,7 +18,7 @@ test("work has the lock until its result has settled", async (t) => {
     assert.deepEqual([holders[0].fencing_token, holders[0].label], [token, "tester"]);
     return "result";
   };
-  assert.equal(await client.withLock("work", work), "result");
+  assert.equal(await client.withLock("work", undefined, work), "result");
   await assert.rejects(
     client.withLock("work", () => Promise.reject(failure)),
     failure,
@@ -69,6 +69,17 @@ test("a lock set waits for all its locks, is renewed, and leaves no session", as
   assert.equal(set.tokens.get("set/a"), (await status("set/a")).last_token);
   await set.release();
   assert.equal((await fetch(`${node.endpoint}/v1/sessions/${queue[0].session}`)).ok, false);
+});
+
+test("the wait for a lock set outlasts an outage at its start", async (t) => {
+  const proxy = await node.proxy();
+  proxy.mode = "refuse";
+  const waiting = node
+    .client(t, { endpoints: [proxy.endpoint], timeoutMs: 1_000 })
+    .withLockSet(["late"], () => "granted");
+  await Promise.race([waiting, sleep(1_500)]);
+  proxy.mode = "pass";
+  assert.equal(await waiting, "granted");
 });
 
 test("an observer sees each leader with its value", async (t) => {
@@ -152,6 +163,7 @@ test("mistakes in the arguments are named before anything is sent", async (t) =>
     [() => client.lock("\ud800"), /well-formed/],
     [() => client.lock("a", () => undefined), /options must be an object/],
     [() => client.withLock("a", {}), /must be a function/],
+    [() => client.lock("a", {}, () => undefined), /use withLock/],
     [() => client.lockSet([]), /needs a lock/],
     [() => client.put("a", 1), /string or a Uint8Array/],
     [() => client.put("a", "1", { token: 7 }), /unknown option "token"/],

@@ -19,6 +19,7 @@ test("after a blocked event loop, each way to check a lock sees its loss first",
     aborted: ({ signal }) => assert.equal(signal.aborted, true),
     reason: ({ signal }) => assert(signal.reason instanceof LockLostError),
     throwIfAborted: ({ signal }) => assert.throws(() => signal.throwIfAborted(), LOST),
+    derived: ({ signal }) => assert.equal(AbortSignal.any?.([signal]).aborted ?? signal.aborted, true),
     fetch: ({ signal }) => assert.rejects(fetch(`${proxy.endpoint}/too-late`, { signal }), LOST),
     timer: ({ signal }) => assert.rejects(sleep(0, "late", { signal }), { name: "AbortError" }),
     guard: ({ guard }) => assert.rejects(client.put("too-late", "1", { guard }), { ...LOST, applied: "no" }),
@@ -48,6 +49,12 @@ test("work that blocks until its end is reported as lost, with its own error as 
     throw cause;
   };
   await assert.rejects(client.withLock("blocks", { ttlMs: 1_000 }, failing), { ...LOST, cause });
+  const writing = async ({ guard, signal }) => {
+    await once(signal, "abort");
+    await client.put("last-step", "1", { guard });
+  };
+  const error = await client.withLock("blocks", { maxHoldMs: 500 }, writing).catch((error) => error);
+  assert.deepEqual([error.applied, error.cause?.applied], ["unknown", "no"]);
 });
 
 test("the signal of an inner block sees the loss of the outer lock", async (t) => {
@@ -77,6 +84,51 @@ test("a scope does not report a loss twice", async (t) => {
   assert.throws(lock.check, { reason: "max-hold" });
   await lock[Symbol.asyncDispose]();
   assert.deepEqual((await node.api("locks/twice")).holders, []);
+});
+
+test("a scope reports a loss that the program has only looked at", async (t) => {
+  const lock = await node.client(t).lock("looked-at", { maxHoldMs: 1 });
+  await assert.rejects(sleep(10_000, undefined, { signal: lock.signal }), { name: "AbortError" });
+  assert.equal(lock.signal.reason.applied, "unknown");
+  await assert.rejects(lock[Symbol.asyncDispose](), { reason: "max-hold" });
+});
+
+test("a guarded write whose connection opens after the loss is not sent", async (t) => {
+  const secure = await startNode({ secure: true });
+  const credentials = { caFile: secure.env.HOLDFAST_CA_FILE, tokenFile: secure.env.HOLDFAST_TOKEN_FILE };
+  for (const [cluster, options] of [
+    [node, {}],
+    [secure, credentials],
+  ]) {
+    // The cluster keeps this lock after its loss, and would accept the write.
+    const client = cluster.client(t, options);
+    const session = await client.session({ lockDelayMs: 60_000 });
+    const lock = await client.lock("connects", { session, maxHoldMs: 500 });
+    const write = cluster.client(t, options).put("connects", "1", { guard: lock });
+    await new Promise((resolve) => queueMicrotask(() => process.nextTick(() => process.nextTick(resolve))));
+    blockEventLoop(500);
+    await assert.rejects(write, { reason: "max-hold", applied: "no" });
+    await client.put("connects", "2", { guard: { ...lock.guard }, ifRevision: 0 });
+    await lock.release();
+  }
+});
+
+test("a response from another cluster ends the locks before their next renewal", async (t) => {
+  const proxy = await node.proxy();
+  const client = node.client(t, { endpoints: [proxy.endpoint] });
+  const lock = await client.lock("replaced", { ttlMs: 3_600_000 });
+  proxy.port = (await startNode()).port;
+  proxy.cut();
+  await client.get("any");
+  await eventually(() => lock.reason === "session-ended");
+});
+
+test("a program's fake timers do not stop the renewals", async (t) => {
+  const client = node.client(t);
+  const real = globalThis.setTimeout;
+  globalThis.setTimeout = () => ({ unref() {} });
+  await client.withLock("faked", () => undefined).finally(() => (globalThis.setTimeout = real));
+  await client.withLock("faked", { ttlMs: 2_000 }, () => sleep(2_500));
 });
 
 test("a rejected guard ends the lock before the next keepalive", async (t) => {

@@ -51,19 +51,19 @@ test("a signal proves nesting through further blocks, and counts permits", async
 test("of two users that wait for each other, one gets the error", async (t) => {
   const client = node.client(t);
   const [one, other] = [await client.session(), await client.session()];
-  const inBlocks = (withSignal) => async (session, first, second, haveFirst) =>
+  const inBlocks = (session, first, second, haveFirst) =>
     client.withLock(first, { session }, async ({ signal }) => {
       await haveFirst();
-      await client.withLock(second, { session, ...(withSignal && { signal }) }, () => undefined);
+      await client.withLock(second, { session, signal }, () => undefined);
     });
   const withHandles = async (session, first, second, haveFirst) => {
-    const lock = await client.lock(first, { session });
+    const { signal, release } = await client.lock(first, { session });
     await haveFirst();
-    await client.withLock(second, { session }, () => undefined).finally(lock.release);
+    await client.withLock(second, { session, signal }, () => undefined).finally(release);
   };
   for (const [user, session] of [
-    [inBlocks(true), one],
-    [inBlocks(false), other],
+    [inBlocks, one],
+    [inBlocks, other],
     [withHandles, other],
   ]) {
     const haveFirst = barrier(2);
@@ -74,6 +74,19 @@ test("of two users that wait for each other, one gets the error", async (t) => {
       String(errors[0]?.reason),
     );
   }
+});
+
+test("independent users of two sessions wait through a cycle, with a warning if it lasts", async (t) => {
+  const client = node.client(t);
+  const rival = node.client(t);
+  const [session, rivals] = [await client.session(), await rival.session()];
+  const [mine, theirs] = [await client.lock("x", { session }), await rival.lock("y", { session: rivals })];
+  const theirWait = rival.withLock("x", { session: rivals }, () => undefined);
+  await eventually(async () => (await node.api("locks/x")).queue.length === 1);
+  const myWait = client.withLock("y", { session }, () => undefined);
+  await Promise.race([myWait, eventually(() => client.warnings.length > 0)]);
+  assert.match(client.warnings.join(), /waits in a cycle of sessions: the lock "y"/);
+  await Promise.all([mine.release(), theirs.release(), theirWait, myWait]);
 });
 
 test("a holder does not queue behind a user that waits for its lock", async (t) => {

@@ -54,7 +54,7 @@ describe("releases", { concurrency: true }, () => {
 
   test("failed health checks withdraw a release", async (t) => {
     await rollOut("sick/", "green");
-    const health = () => config.text("color") !== "red";
+    const health = () => fetch(`${node.endpoint}/${config.text("color") === "red" ? "missing" : "v1/cluster"}`);
     const config = await node.client(t).liveConfig("sick/", { released: true, health, healthFailures: 3 });
     await rollOut("sick/", "red", "1s");
     await eventually(async () => (await status("sick/")).withdrawn === "red" && config.text("color") === "green");
@@ -78,10 +78,45 @@ describe("releases", { concurrency: true }, () => {
     });
   }
 
+  test("a shutdown during the first callback is graceful", async (t) => {
+    await rollOut("starting/", "green");
+    await node.client(t, { name: "running" }).liveConfig("starting/", { released: true });
+    await rollOut("starting/", "blue", "1h");
+    const client = node.client(t, { name: "starting" });
+    const opening = client.liveConfig("starting/", { released: true, onChange: () => new Promise(() => undefined) });
+    const names = async () => (await status("starting/")).consumers.map(({ name }) => name);
+    await eventually(async () => (await names()).includes("starting"));
+    await Promise.all([assert.rejects(opening, { name: "ClosedError" }), client.close()]);
+    assert.deepEqual(await names(), ["running"]);
+  });
+
+  test("a health check that blocks for longer than its time has failed", async () => {
+    await rollOut("blocking/", "green");
+    const source = `
+      const block = () => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 5_100);
+      const config = await client.liveConfig("blocking/", {
+        released: true,
+        healthFailures: 1,
+        health: () => config.text("color") === "green" || block(),
+      });
+      process.stdin.resume();`;
+    const program = startProgram(source, node.env);
+    await eventually(async () => (await status("blocking/")).consumers[0]?.up_to_date);
+    await rollOut("blocking/", "red", "1h");
+    await eventually(async () => (await status("blocking/")).withdrawn === "red");
+    program.stdin.end();
+    await program.exited;
+  });
+
   for (const [name, ending, isWithdrawn] of [
     ["running-out-of-work", "", false],
     ["the-end-of-a-scope", "await client[Symbol.asyncDispose]();", false],
     ["closing", "await client.close(); process.exit();", false],
+    ["closing-in-a-callback", "await config.close(null); process.exit();", false],
+    ["closing-in-a-signal-handler", 'await config.close("SIGTERM"); process.exit();', false],
+    ["closing-with-an-error", "await client.close({ error: new Error() });", true],
+    ["closing-after-an-exit-code", "process.exitCode = 1; await client.close(); process.exit();", true],
+    ["a-crash-handler", 'process.on("uncaughtException", () => client.close()); throw new Error();', true],
     ["an-exit-code", "process.exitCode = 3;", true],
     ["an-exception-in-a-scope", "await client[Symbol.asyncDispose](); throw new Error();", true],
   ]) {
@@ -89,7 +124,7 @@ describe("releases", { concurrency: true }, () => {
       const prefix = `${name}/`;
       await rollOut(prefix, "green");
       const source = `
-        await client.liveConfig("${prefix}", { released: true });
+        const config = await client.liveConfig("${prefix}", { released: true });
         await new Promise((resolve) => process.stdin.once("end", resolve).resume());
         ${ending}`;
       const program = startProgram(source, node.env);

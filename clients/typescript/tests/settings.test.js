@@ -122,7 +122,7 @@ test("a wrong endpoint fails before the timeout, also for a wait without a limit
     await assert.rejects(node.client(t, options).lock("a"), { name: "UnavailableError", message });
   }
   server.closeAllConnections();
-  await once(server.close(), "close");
+  await new Promise((resolve) => server.close(resolve));
   const refused = node.client(t, { endpoints: [foreign], timeoutMs: 300 }).lock("a");
   await assert.rejects(refused, { code: "unavailable", applied: "no", message: /ECONNREFUSED/ });
 });

@@ -37,4 +37,6 @@ export interface CallOptions {
 export interface CloseOptions {
   /** Does not wait for the work under the locks, and leaves all sessions to expire. */
   keepSessions?: boolean | undefined;
+  /** The error that ends the program. A live config then withdraws a release that is being rolled out. */
+  error?: unknown;
 }

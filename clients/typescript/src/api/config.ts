@@ -104,7 +104,8 @@ export interface WatchEvent {
 }
 
 /** Connects when it is first read, and resumes by itself. Leaving a `for await` loop closes it. */
-export interface Watch<Event> extends AsyncIterableIterator<Event, undefined>, AsyncDisposable {
+export interface Watch<Event> extends AsyncIterableIterator<Event>, AsyncDisposable {
+  next(): Promise<IteratorResult<Event, undefined>>;
   /** Ends the iteration, also one that waits. So does closing the client. */
   close(): void;
 }

@@ -13,9 +13,9 @@ export interface Snapshot {
 export interface LiveOptions extends CallOptions {
   /** Follows the releases of the last prefix, instead of the keys. */
   released?: boolean | undefined;
-  /** Gets each config before it takes effect, one at a time. If it throws, the previous one stays. */
+  /** Gets each config before it takes effect, one at a time; quick changes can make one config. If it throws, the previous one stays. */
   onChange?: ((next: Snapshot) => unknown) | undefined;
-  /** Judges the running program once a second during a rollout. It fails if it throws, returns `false` or takes 5 s. */
+  /** Judges the running program once a second during a rollout. It fails if it throws, takes 5 s, or returns `false` or a response that is not `ok`. */
   health?: ((signal: AbortSignal) => unknown) | undefined;
   /** The number of failed checks that withdraws a release. Default: 5. */
   healthFailures?: number | undefined;

@@ -34,7 +34,7 @@ export class Store {
     checkOptions(options, { signal: "signal" });
     const signals = [options.signal, this.#closed];
     try {
-      const reply = await this.#transport.send({ method: "GET", path: this.#path(key) }, { signals });
+      const reply = await this.#transport.send({ method: "GET", path: this.#path(key) }, { signals, lane: "store" });
       const fields = { key, content_type: reply.headers["content-type"] ?? "", mod_revision: modRevisionOf(reply) };
       return new StoredItem(fields, reply.body);
     } catch (error) {
@@ -55,7 +55,7 @@ export class Store {
       const query = { prefix, values: "true", limit: PAGE_ITEMS, cursor };
       const reply = await this.#transport.send(
         { method: "GET", path: this.#transport.path("config"), query },
-        { signals },
+        { signals, lane: "store" },
       );
       const page = bodyOf(reply, "ConfigList");
       items.push(...page.items.map((fields) => new StoredItem(fields)));

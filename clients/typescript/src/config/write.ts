@@ -45,7 +45,10 @@ export async function sendWrite(
   };
   const query = { ...request.query, message: options.message };
   try {
-    return await transport.send({ ...request, headers, query }, { signals, veto: () => claim?.loss() });
+    return await transport.send(
+      { ...request, headers, query },
+      { signals, lane: "store", veto: () => claim?.loss({ applied: "no" }) },
+    );
   } catch (error) {
     // Through another client, it may only mean another namespace.
     if (error instanceof StaleTokenError && claim?.context.transport === transport) {

@@ -1,27 +1,33 @@
 /** One call with its failover, hedging and retries (C2, C3). Every request that it gets must be safe to repeat. */
 
-import { at, type Cancel, now } from "../clock.js";
+import { at, BACKGROUND, type Cancel, now } from "../clock.js";
 import { type Applied, fromCancellation, fromProblem, type Problem, UnavailableError } from "../errors.js";
-import { firstAborted, onAbort, type Signals } from "../signals.js";
+import { firstAborted, onAbort, type Signals, throwIfAborted } from "../signals.js";
 import type { Endpoint, Failure, Reply, Request } from "./endpoint.js";
 import { problemOf } from "./replies.js";
-import type { Transport } from "./transport.js";
+import type { Lane, Transport } from "./transport.js";
 
 /** The hedge delay for requests about sessions and claims, other than keepalives. */
 export const HEDGE_MS = 1_000;
 const IN_FLIGHT_MAX = 12;
+/** With more calls than this under way, each has only two attempts in flight, so that slowness does not multiply connections. */
+const BUSY_CALLS = 16;
+/** A call that the node keeps waiting leaves its lane after this time. */
+const LANE_WAIT_MS = 250;
 const ROUND_MIN = 3;
 const PAUSE_FIRST_MS = 50;
 const PAUSE_MAX_MS = 1_000;
 
 export interface Policy {
   signals?: Signals;
+  /** Calls without a lane, such as keepalives, never wait for others. */
+  lane?: Lane | undefined;
   /** Returns the reason why no further attempt may be sent. One that has been sent goes on. */
   veto?: (() => unknown) | undefined;
   /** Replaces the client's timeout. */
   deadline?: number | undefined;
   /** The time until which the node may keep the request waiting. The timeouts begin then. */
-  waitUntil?: number;
+  waitUntil?: number | undefined;
   /** The longest part of that wait for which one attempt asks. */
   attemptWaitMaxMs?: number;
   hedgeMs?: number | undefined;
@@ -36,7 +42,8 @@ export interface Policy {
 interface Attempt {
   endpoint: Endpoint;
   isSent: boolean;
-  cancel: Cancel;
+  destroy: Cancel;
+  cancelTimeout?: Cancel;
 }
 
 export class Call {
@@ -60,7 +67,21 @@ export class Call {
   }
 
   async run(): Promise<Reply> {
-    const outcome = await new Promise<Reply | Error>((resolve) => this.#start(resolve));
+    const { lane, waitUntil, signals = [] } = this.#policy;
+    const deadline = this.#policy.deadline ?? (waitUntil ?? now()) + this.#transport.settings.timeoutMs;
+    const leaveLane = lane && (await this.#transport.lanes[lane].turn(deadline, signals, this.#policy));
+    if (lane !== undefined && leaveLane === undefined) {
+      throwIfAborted(signals);
+      throw new UnavailableError("the call was not sent, because earlier calls of this client took all its time");
+    }
+    const cancelLeave = leaveLane && waitUntil !== undefined && at(now() + LANE_WAIT_MS, leaveLane, BACKGROUND);
+    this.#transport.calls += 1;
+    const outcome = await new Promise<Reply | Error>((resolve) => this.#start(deadline, resolve));
+    this.#transport.calls -= 1;
+    leaveLane?.();
+    if (cancelLeave) {
+      cancelLeave();
+    }
     if (outcome instanceof Error) {
       // From here, the stack leads to the program's call instead of a socket or a timer.
       Error.captureStackTrace(outcome);
@@ -69,27 +90,34 @@ export class Call {
     return outcome;
   }
 
-  /** Starts a further attempt on a new connection. The earlier ones stay in flight. */
-  repeat(endpoint: Endpoint): void {
-    endpoint.closeIdleConnections();
-    this.#launch(endpoint);
+  get isUnderWay(): boolean {
+    return this.#settle !== undefined;
   }
 
-  #start(resolve: (outcome: Reply | Error) => void): void {
-    const { deadline, waitUntil = now(), signals = [] } = this.#policy;
+  /** Starts a further attempt on a new connection. The earlier ones stay in flight. */
+  repeat(endpoint: Endpoint): void {
+    if (this.isUnderWay) {
+      endpoint.closeIdleConnections();
+      this.#launch(endpoint);
+    }
+  }
+
+  #start(deadline: number, resolve: (outcome: Reply | Error) => void): void {
+    const { signals = [] } = this.#policy;
     const { timeoutMs } = this.#transport.settings;
     const cancels = [
       onAbort(signals, (reason) => this.#cancel(reason)),
-      at(deadline ?? waitUntil + timeoutMs, () => this.#giveUp(), this.#policy),
+      at(deadline, () => this.#giveUp(), this.#policy),
     ];
-    if (deadline === undefined && this.#policy.waitUntil !== undefined) {
+    if (this.#policy.deadline === undefined && this.#policy.waitUntil !== undefined) {
       // A wrong endpoint must not look like a lock that is held.
       cancels.push(at(now() + timeoutMs, () => this.#giveUpUnlessConnected(), this.#policy));
     }
     this.#settle = (outcome) => {
       this.#settle = undefined;
       this.#cancelNext?.();
-      [...cancels, ...this.#inFlight.splice(0).map((attempt) => attempt.cancel)].forEach((cancel) => cancel());
+      cancels.forEach((cancel) => cancel());
+      [...this.#inFlight].forEach((attempt) => this.#abandon(attempt));
       resolve(outcome);
     };
     this.#launch(this.#transport.current);
@@ -102,39 +130,44 @@ export class Call {
     if (aborted !== undefined || reason !== undefined) {
       this.#cancel(reason);
     }
-    return this.#settle !== undefined;
+    return this.isUnderWay;
   }
 
   #launch(endpoint: Endpoint): void {
     if (!this.#mayGoOn()) {
       return;
     }
-    const { hedgeMs, waitUntil = 0, attemptWaitMaxMs = Infinity, background = false } = this.#policy;
-    if (this.#inFlight.length === IN_FLIGHT_MAX) {
-      // The newest gives way, so that the oldest can still get a slow response.
-      this.#abandon(this.#inFlight[IN_FLIGHT_MAX - 1] as Attempt);
+    const { lane, waitUntil = 0, attemptWaitMaxMs = Infinity, background = false } = this.#policy;
+    const inFlightMax = lane !== undefined && this.#transport.calls > BUSY_CALLS ? 2 : IN_FLIGHT_MAX;
+    // The newest give way, so that the oldest can still get a slow response.
+    this.#inFlight.slice(inFlightMax - 1).forEach((newer) => this.#abandon(newer));
+    const destroy = endpoint.attempt(this.#request, {
+      background,
+      onConnected: () => this.#onConnected(attempt),
+      onProgress: () => this.#allowTime(attempt, 0),
+      onReply: (reply) => this.#onReply(attempt, reply),
+      onFailure: (failure) => this.#onFailure(attempt, failure),
+    });
+    const attempt: Attempt = { endpoint, isSent: false, destroy };
+    this.#inFlight.push(attempt);
+    this.#allowTime(attempt, Math.min(Math.max(waitUntil - now(), 0), attemptWaitMaxMs));
+  }
+
+  /** Starts the timeout and the hedge delay. A response that is arriving starts them again, so that no copy competes with it. */
+  #allowTime(attempt: Attempt, waitMs: number): void {
+    if (!this.#inFlight.includes(attempt)) {
+      return;
     }
     const { attemptTimeoutMs } = this.#transport.settings;
     const timedOut = { message: `no response within ${attemptTimeoutMs} ms`, isPermanent: false };
-    const destroy = endpoint.attempt(this.#request, {
-      background,
-      maySend: () => this.#maySend(attempt),
-      onReply: (reply) => this.#onReply(attempt, reply, cancelTimeout),
-      onFailure: (failure) => this.#onFailure(attempt, failure),
-    });
-    const timeoutAt = now() + Math.min(Math.max(waitUntil - now(), 0), attemptWaitMaxMs) + attemptTimeoutMs;
-    const cancelTimeout = at(timeoutAt, () => this.#onFailure(attempt, timedOut), this.#policy);
-    const attempt: Attempt = {
-      endpoint,
-      isSent: false,
-      cancel: () => {
-        cancelTimeout();
-        destroy();
-      },
-    };
-    this.#inFlight.push(attempt);
+    attempt.cancelTimeout?.();
+    attempt.cancelTimeout = at(
+      now() + waitMs + attemptTimeoutMs,
+      () => this.#onFailure(attempt, timedOut),
+      this.#policy,
+    );
     this.#latest = attempt;
-    this.#scheduleNext(endpoint, hedgeMs ?? Infinity);
+    this.#scheduleNext(attempt.endpoint, this.#policy.hedgeMs ?? Infinity);
   }
 
   #scheduleNext(previous: Endpoint, delayMs: number): void {
@@ -142,15 +175,15 @@ export class Call {
     this.#cancelNext = at(now() + delayMs, () => this.repeat(this.#transport.after(previous)), this.#policy);
   }
 
-  #maySend(attempt: Attempt): boolean {
+  #onConnected(attempt: Attempt): void {
     this.#hasConnected = true;
-    attempt.isSent = this.#inFlight.includes(attempt) && this.#mayGoOn();
-    return attempt.isSent;
+    attempt.isSent = this.#mayGoOn();
   }
 
   /** Returns whether the attempt was still in flight. */
   #remove(attempt: Attempt): boolean {
     const index = this.#inFlight.indexOf(attempt);
+    attempt.cancelTimeout?.();
     return index >= 0 && this.#inFlight.splice(index, 1).length > 0;
   }
 
@@ -158,7 +191,7 @@ export class Call {
     if (!this.#remove(attempt)) {
       return false;
     }
-    attempt.cancel();
+    attempt.destroy();
     this.#mayBeApplied ||= attempt.isSent;
     return true;
   }
@@ -169,29 +202,33 @@ export class Call {
     }
   }
 
-  #onReply(attempt: Attempt, reply: Reply, cancelTimeout: Cancel): void {
+  #onReply(attempt: Attempt, reply: Reply): void {
     const isSuccess = reply.status < 300 && reply.headers["cluster-id"] !== undefined;
     const problem = isSuccess ? undefined : problemOf(reply);
     if (!isSuccess && problem === undefined) {
       const isPermanent = reply.status < 500 && reply.status !== 408 && reply.status !== 429;
-      this.#onFailure(attempt, { message: `HTTP ${reply.status}, which is not from a Holdfast node`, isPermanent });
+      const cause = [414, 431].includes(reply.status) ? "the URL is too long" : "it is not from a Holdfast node";
+      this.#onFailure(attempt, { message: `HTTP ${reply.status}: ${cause}`, isPermanent });
       return;
     }
     if (!this.#remove(attempt)) {
       return;
     }
-    cancelTimeout();
     this.#mayBeApplied ||= problem !== undefined && problem.applied !== "no";
-    if (problem !== undefined && this.#isRetried(problem)) {
+    if (problem !== undefined && this.#isRetried(problem, reply)) {
       this.#problem = problem;
       this.#retry(attempt, { message: problem.code, isPermanent: false }, problem.retry_after_ms);
       return;
     }
-    this.#transport.current = attempt.endpoint;
+    this.#transport.responded(reply);
     this.#settle?.(problem === undefined ? reply : fromProblem(problem, this.#applied()));
   }
 
-  #isRetried(problem: Problem): boolean {
+  #isRetried(problem: Problem, reply: Reply): boolean {
+    // The connection may have a certificate that has been replaced since.
+    if (problem.code === "unauthenticated" && reply.isOnOldConnection) {
+      return true;
+    }
     const isTransient = problem.status >= 500 || problem.status === 429 || problem.code === "idempotency-in-flight";
     const isLost = problem.replayable === false && this.#request.method !== "GET";
     return (

@@ -38,8 +38,9 @@ export interface Reply {
   headers: IncomingHttpHeaders;
   body: Buffer;
   stream: IncomingMessage;
-  /** The time at which its request was sent. */
+  /** The time just before its request was sent. */
   sentAt: number;
+  isOnOldConnection: boolean;
   endpoint: Endpoint;
 }
 
@@ -51,8 +52,10 @@ export interface Failure {
 
 export interface AttemptHooks {
   background: boolean;
-  /** Called once there is a connection, immediately before anything is sent. */
-  maySend(): boolean;
+  /** Called once there is a connection. If it ends the attempt, nothing is sent. */
+  onConnected(): void;
+  /** Called for each part of a response that takes a while. */
+  onProgress(): void;
   onReply(reply: Reply): void;
   onFailure(failure: Failure): void;
 }
@@ -84,15 +87,11 @@ export class Endpoint {
   /** Starts an attempt, and returns a function that ends it. It can report further failures after its outcome. */
   attempt(request: Request, hooks: AttemptHooks): () => void {
     const outgoing = this.#open(request);
-    let sentAt = 0;
+    const sentAt = now();
     let isInHandshake = false;
-    function send(): void {
+    function onConnected(): void {
       isInHandshake = false;
-      if (hooks.maySend()) {
-        const body = request.json === undefined ? request.body : Buffer.from(JSON.stringify(request.json()));
-        sentAt = now();
-        outgoing.end(body);
-      }
+      hooks.onConnected();
     }
     function fail(error: NodeJS.ErrnoException): void {
       const code = error.code ?? "";
@@ -109,17 +108,28 @@ export class Endpoint {
       if (hooks.background) {
         socket.unref();
       }
+      // These listeners run before the socket passes on what was written to it.
       if (outgoing.reusedSocket) {
-        send();
+        onConnected();
       } else if (this.#isSecure) {
         socket.once("connect", () => (isInHandshake = true));
-        socket.once("secureConnect", send);
+        socket.prependOnceListener("secureConnect", onConnected);
       } else {
-        socket.once("connect", send);
+        socket.prependOnceListener("connect", onConnected);
+      }
+      if (!outgoing.destroyed) {
+        outgoing.end(request.json === undefined ? request.body : Buffer.from(JSON.stringify(request.json())));
       }
     });
     outgoing.on("response", (stream) => {
-      const head = { status: stream.statusCode ?? 0, headers: stream.headers, stream, sentAt, endpoint: this };
+      const head = {
+        status: stream.statusCode ?? 0,
+        headers: stream.headers,
+        stream,
+        sentAt,
+        isOnOldConnection: outgoing.reusedSocket,
+        endpoint: this,
+      };
       stream.on("error", fail);
       if (request.isStream && stream.headers["content-type"]?.startsWith("text/event-stream")) {
         stream.socket.unref();
@@ -127,7 +137,12 @@ export class Endpoint {
         return;
       }
       const chunks: Buffer[] = [];
-      stream.on("data", (chunk: Buffer) => chunks.push(chunk));
+      stream.on("data", (chunk: Buffer) => {
+        chunks.push(chunk);
+        if (!stream.complete) {
+          hooks.onProgress();
+        }
+      });
       stream.on("end", () => hooks.onReply({ ...head, body: Buffer.concat(chunks) }));
     });
     return () => outgoing.destroy();

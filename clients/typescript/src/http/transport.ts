@@ -1,6 +1,10 @@
+import { Limiter } from "../limiter.js";
 import type { Settings } from "../settings.js";
 import { Call, type Policy } from "./call.js";
 import { Endpoint, type Reply, type Request } from "./endpoint.js";
+
+/** Each kind of call has its own limit, so that none holds up the work of a holder or its release. */
+export type Lane = keyof Transport["lanes"];
 
 /** The configured endpoints, which are the only addresses that the client uses (C1). */
 export class Transport {
@@ -8,6 +12,17 @@ export class Transport {
   readonly endpoints: readonly Endpoint[];
   /** The endpoint that last gave a definite response. */
   current: Endpoint;
+  readonly lanes = {
+    store: new Limiter(64),
+    claims: new Limiter(64),
+    deletions: new Limiter(32),
+    probes: new Limiter(16),
+  };
+  /** The number of calls under way. */
+  calls = 0;
+  /** Called when a response comes from another cluster than the one before. */
+  onOtherCluster: (() => void) | undefined;
+  #cluster: unknown;
 
   constructor(settings: Settings) {
     this.settings = settings;
@@ -18,6 +33,16 @@ export class Transport {
   after(endpoint: Endpoint | undefined): Endpoint {
     const index = this.endpoints.findIndex((each) => each === endpoint);
     return this.endpoints[(index + 1) % this.endpoints.length] as Endpoint;
+  }
+
+  /** Records a definite response. */
+  responded({ endpoint, headers }: Reply): void {
+    const previous = this.#cluster;
+    this.current = endpoint;
+    this.#cluster = headers["cluster-id"] ?? previous;
+    if (previous !== undefined && previous !== this.#cluster) {
+      this.onOtherCluster?.();
+    }
   }
 
   /** Returns the path of a resource in the client's namespace. */

@@ -6,8 +6,8 @@ import { at, BACKGROUND, type Cancel, now } from "../clock.js";
 import { ClosedError, describe, fromCancellation } from "../errors.js";
 import type { Transport } from "../http/transport.js";
 import { onAbort, type Signals, throwIfAborted } from "../signals.js";
-import type { ConsumerState } from "./consumer.js";
-import { followKeys } from "./keys.js";
+import { failureOf, watchExit } from "./exit.js";
+import { KeyFollower } from "./keys.js";
 import { ReleaseFollower } from "./releases.js";
 import { LiveState } from "./state.js";
 
@@ -15,19 +15,14 @@ const LAST_REPORT_MS = 5_000;
 /** A process that outlives the end of an `await using` scope by this long has not died of an exception in it. */
 const SURVIVAL_MS = 5_000;
 
-/** The configs that have not sent their last report. A process that runs out of work closes them. */
-const unreported = new Set<OpenConfig>();
-
-function closeAll(exitCode: number): void {
-  const error = exitCode === 0 ? undefined : `the process exits with code ${exitCode}`;
-  unreported.forEach((config) => void config.close(error));
-}
+/** The configs of a client that have not sent their last report. */
+export type OpenConfigs = Set<OpenConfig>;
 
 export async function openLiveConfig(
   transport: Transport,
   prefixes: string | readonly string[],
   options: LiveOptions,
-  closing: AbortSignal,
+  client: { closing: AbortSignal; configs: OpenConfigs },
 ): Promise<OpenConfig> {
   checkOptions(options, {
     signal: "signal",
@@ -45,55 +40,61 @@ export async function openLiveConfig(
     throw new TypeError("health needs released: true, because only a rollout checks it");
   }
   const folders = prefixList(prefixes).map((prefix) => (prefix === "" || prefix.endsWith("/") ? prefix : `${prefix}/`));
-  const signals = [options.signal, closing];
+  const signals = [options.signal, client.closing];
   throwIfAborted(signals);
-  const state = new LiveState(transport, folders, { ...options });
-  void (options.released ? new ReleaseFollower(state).run() : followKeys(state));
-  const config = new OpenConfig(state, await firstConfig(state, signals));
-  if (options.once) {
-    await config.close();
-  }
+  const config = new OpenConfig(new LiveState(transport, folders, { ...options }), client.configs);
+  await config.start(signals);
   return config;
-}
-
-async function firstConfig(state: LiveState, signals: Signals): Promise<Snapshot> {
-  const cancels = [
-    onAbort(signals, (reason) => state.stop(fromCancellation(reason, "no"))),
-    // The followers do not keep the process alive, so this timer does until the start.
-    at(Infinity, () => undefined),
-  ];
-  try {
-    return await state.started;
-  } finally {
-    cancels.forEach((cancel) => cancel());
-  }
 }
 
 export class OpenConfig implements LiveConfig {
   readonly #state: LiveState;
-  readonly #first: Snapshot;
+  readonly #cancels: Cancel[];
   #closed: Promise<void> | undefined;
-  #cancelLateClose: Cancel | undefined;
+  /** An exception counts only against the release that the program had at the time. */
+  #uncaught: { error: unknown; received: number | undefined } | undefined;
 
-  constructor(state: LiveState, first: Snapshot) {
+  constructor(state: LiveState, configs: OpenConfigs) {
     this.#state = state;
-    this.#first = first;
-    if (unreported.size === 0) {
-      process.on("beforeExit", closeAll);
-    }
-    unreported.add(this);
-  }
-
-  static of(transport: Transport): OpenConfig[] {
-    return [...unreported].filter((config) => config.#state.transport === transport);
+    configs.add(this);
+    this.#cancels = [
+      () => void configs.delete(this),
+      watchExit({
+        onIdle: () => void this.close(),
+        onUncaught: (error) => (this.#uncaught = { error, received: state.consumer.state.received }),
+      }),
+    ];
   }
 
   get current(): Snapshot {
-    return this.#state.current ?? this.#first;
+    return this.#state.current as Snapshot;
   }
 
   text(name: string): string | undefined {
     return this.current.text(name);
+  }
+
+  /** Waits for the first config. The program gets this object only afterwards. */
+  async start(signals: Signals): Promise<void> {
+    const state = this.#state;
+    const cancels = [
+      onAbort(signals, (reason) => state.stop(fromCancellation(reason, "no"))),
+      // The followers do not keep the process alive, so this timer does until the start.
+      at(Infinity, () => undefined),
+    ];
+    void (state.options.released ? new ReleaseFollower(state) : new KeyFollower(state)).run();
+    try {
+      await state.started;
+    } catch (error) {
+      // It may have received a release, which its silence would withdraw.
+      await this.close();
+      throw error;
+    } finally {
+      cancels.forEach((cancel) => cancel());
+    }
+    if (state.options.once) {
+      await this.close();
+    }
   }
 
   close(error?: unknown): Promise<void> {
@@ -104,24 +105,22 @@ export class OpenConfig implements LiveConfig {
   /** A scope ends in the same way with and without an exception, and a crash must not count as a graceful shutdown. */
   [Symbol.asyncDispose](): Promise<void> {
     this.#state.stop(new ClosedError("the config is closed"));
-    this.#cancelLateClose ??= at(now() + SURVIVAL_MS, () => void this.close(), BACKGROUND);
+    this.#cancels.push(at(now() + SURVIVAL_MS, () => void this.close(), BACKGROUND));
     return Promise.resolve();
   }
 
   async #close(error: unknown): Promise<void> {
     const { consumer, options } = this.#state;
+    const { received } = consumer.state;
     this.#state.stop(new ClosedError("the config is closed"));
-    this.#cancelLateClose?.();
-    unreported.delete(this);
-    if (unreported.size === 0) {
-      process.off("beforeExit", closeAll);
-    }
+    this.#cancels.forEach((cancel) => cancel());
+    const failure = failureOf(error) ?? (this.#uncaught?.received === received ? this.#uncaught?.error : undefined);
     // No step waits for a consumer that reads once, and it stays in the status until it is forgotten.
-    const ending: ConsumerState =
-      error === undefined ? { leaving: !options.once } : { failed: true, error: describe(error) };
-    consumer.update(ending);
+    if (!options.once) {
+      consumer.update(failure === undefined ? { leaving: true } : { failed: true, error: describe(failure) });
+    }
     // Without a quorum the report is lost, and the consumer counts as dead. A config from the cache has none to end.
-    if (consumer.state.received !== undefined) {
+    if (received !== undefined) {
       await consumer.report({ deadline: now() + LAST_REPORT_MS }).catch(() => undefined);
     }
   }

@@ -38,15 +38,27 @@ export class HealthCheck {
   /** Returns the cause of a failure. */
   #attempt(): Promise<string | undefined> {
     const timeout = new AbortController();
-    const verdict = async (): Promise<string | undefined> =>
-      (await this.#check(timeout.signal)) === false ? "it returned false" : undefined;
+    const endsAt = now() + TIMEOUT_MS;
+    const tooSlow = `it took more than ${TIMEOUT_MS} ms`;
+    const verdict = async (): Promise<string | undefined> => {
+      const result = await this.#check(timeout.signal);
+      // A check that blocks the event loop returns before the timer runs.
+      return now() > endsAt ? tooSlow : complaintAbout(result);
+    };
     return new Promise((resolve) => {
       function expire(): void {
-        resolve(`it took more than ${TIMEOUT_MS} ms`);
+        resolve(tooSlow);
         timeout.abort();
       }
-      const cancel = at(now() + TIMEOUT_MS, expire, BACKGROUND);
+      const cancel = at(endsAt, expire, BACKGROUND);
       void verdict().catch(describe).then(resolve).finally(cancel);
     });
   }
+}
+
+function complaintAbout(result: unknown): string | undefined {
+  if (typeof result === "object" && result !== null && "ok" in result && result.ok === false) {
+    return "its result is not ok";
+  }
+  return result === false ? "it returned false" : undefined;
 }

@@ -14,9 +14,8 @@ import type { Schemas } from "../schemas.js";
 import { Notifier, pauseUntil } from "../signals.js";
 import { REPORT_PERIOD_MS } from "./consumer.js";
 import { HealthCheck } from "./health.js";
-import { RESTART_PAUSE_MS } from "./keys.js";
 import { ConfigSnapshot, mergeLayers, splitLayers } from "./layers.js";
-import type { LiveState } from "./state.js";
+import { type LiveState, RESTART_PAUSE_MS } from "./state.js";
 
 /** During a rollout, the program is checked and reports this often. */
 const EVIDENCE_PERIOD_MS = 1_000;

@@ -8,7 +8,10 @@ import { Cache } from "./cache.js";
 import { Consumer } from "./consumer.js";
 import { hasSameContent } from "./layers.js";
 
-const CACHE_DELAY_MS = 2_000;
+export const RESTART_PAUSE_MS = 1_000;
+/** The 2 s before the cache is used pass in steps, so that a blocked event loop counts as only one. */
+const CACHE_DELAY_STEPS = 8;
+const CACHE_DELAY_STEP_MS = 250;
 
 export class LiveState {
   readonly transport: Transport;
@@ -22,7 +25,7 @@ export class LiveState {
   current: Snapshot | undefined;
   readonly #stop = new AbortController();
   readonly #cache: Cache | undefined;
-  readonly #cancelCacheStart: Cancel | undefined;
+  #cancelCacheStart: Cancel | undefined;
   #onStart: ((outcome: Snapshot | Promise<never>) => void) | undefined;
   /** Callbacks and writes of the cache run one at a time. */
   #last: Promise<unknown> = Promise.resolve();
@@ -39,10 +42,7 @@ export class LiveState {
     this.started = new Promise((resolve) => (this.#onStart = resolve));
     if (cacheFile !== undefined) {
       this.#cache = new Cache(cacheFile, { namespace, prefixes, released }, warn);
-      this.#cancelCacheStart = at(
-        now() + CACHE_DELAY_MS,
-        () => void this.#startFromCache("the cluster does not respond"),
-      );
+      this.#startFromCacheAfter(CACHE_DELAY_STEPS);
     }
   }
 
@@ -90,6 +90,14 @@ export class LiveState {
     this.#stop.abort(reason);
     this.#onStart?.(Promise.reject(reason as Error));
     this.#onStart = undefined;
+  }
+
+  #startFromCacheAfter(steps: number): void {
+    if (steps === 0) {
+      void this.#startFromCache("the cluster does not respond");
+    } else {
+      this.#cancelCacheStart = at(now() + CACHE_DELAY_STEP_MS, () => this.#startFromCacheAfter(steps - 1));
+    }
   }
 
   #inTurn<Result>(step: () => Promise<Result>): Promise<Result> {

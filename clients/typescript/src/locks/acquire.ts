@@ -2,8 +2,17 @@
 
 import type { LockOptions } from "../api/locks.js";
 import { now } from "../clock.js";
-import { DeadlockError, hasCode, LockHeldError, SessionEndedError, WaitTimeoutError } from "../errors.js";
-import { pauseUntil, type Signals, throwIfAborted } from "../signals.js";
+import {
+  DeadlockError,
+  hasCode,
+  LockHeldError,
+  LockLostError,
+  SessionEndedError,
+  WaitTimeoutError,
+} from "../errors.js";
+import type { Policy } from "../http/call.js";
+import { Limiter } from "../limiter.js";
+import { type Signals, throwIfAborted } from "../signals.js";
 import type { CallSite, Claim } from "./claim.js";
 import type { LockContext } from "./context.js";
 import { DEFAULT_TTL_MS, type Lease } from "./lease.js";
@@ -11,9 +20,13 @@ import { type OwnLocks, ownLocks, placeOf, warnIfNested } from "./nesting.js";
 import type { Waiter } from "./queue.js";
 import { type ClaimPlan, ClaimRequest } from "./request.js";
 import { openLease, SessionHandle } from "./session.js";
-import { blockers, describeTarget, type Target } from "./target.js";
+import { blockers, describeTarget, keyOf, type Target } from "./target.js";
 
+const WAITS_PER_LOCK_MAX = 32;
+/** The lock in the way may be any of the session, so the end of a cycle is found by trying, at growing intervals. */
+const DEADLOCK_FIRST_RETRY_MS = 15;
 const DEADLOCK_RETRY_MS = 1_000;
+const REJECTIONS_BEFORE_WARNING = 7;
 
 export async function acquire(
   context: LockContext,
@@ -42,7 +55,7 @@ export async function acquire(
   }
   const cancelWarning = waitMs === 0 ? undefined : warnIfNested(context, target, plan.caller, own);
   try {
-    return await context.track(lease ? inSharedSession(context, plan, lease, own) : inOwnSession(context, plan));
+    return await context.track(lease ? inSharedSession(context, plan, lease, own) : inLine(context, plan));
   } catch (error) {
     // A stack has ten frames, which from the place of the error would not reach the program.
     Error.captureStackTrace(error as Error);
@@ -63,28 +76,56 @@ function hasTimeLeft(plan: ClaimPlan): boolean {
   return now() < (plan.waitUntil ?? 0);
 }
 
+/** Each waiting request needs a connection, so further callers for the same lock wait in this process. */
+async function inLine(context: LockContext, plan: ClaimPlan): Promise<Claim> {
+  if (plan.waitUntil === undefined || plan.target.kind === "lock set") {
+    return await inOwnSession(context, plan);
+  }
+  const signals = [plan.caller.signal, context.closing];
+  const key = keyOf(plan.target.parts[0]);
+  const line = context.waits.get(key) ?? new Limiter(WAITS_PER_LOCK_MAX);
+  context.waits.set(key, line);
+  const leave = await line.turn(plan.waitUntil, signals);
+  if (leave === undefined) {
+    throwIfAborted(signals);
+    throw notGranted(plan);
+  }
+  try {
+    return await inOwnSession(context, plan);
+  } finally {
+    leave();
+    if (line.isIdle) {
+      context.waits.delete(key);
+    }
+  }
+}
+
 /** Queues again if the session expires during the wait, as after an outage or a blocked event loop. */
 async function inOwnSession(context: LockContext, plan: ClaimPlan): Promise<Claim> {
   const signals = [plan.caller.signal, context.closing];
-  let deadline: number | undefined;
+  const policy: Policy = { signals, waitUntil: plan.waitUntil, attemptWaitMaxMs: 0 };
   for (;;) {
     try {
       // A lock set cannot create its session.
       const wanted = { ttlMs: plan.ttlMs, lockDelayMs: 0, isSole: true };
-      const lease =
-        plan.target.kind === "lock set" ? await openLease(context, wanted, { signals, deadline }) : undefined;
+      const lease = plan.target.kind === "lock set" ? await openLease(context, wanted, policy) : undefined;
       return await new ClaimRequest(context, plan, lease).run();
     } catch (error) {
       const hasExpired =
         error instanceof SessionEndedError || (hasCode(error, "claim-ended") && error.problem?.reason === "expired");
-      if (!hasExpired || plan.waitUntil === undefined) {
+      if (!hasExpired) {
         throw error;
       }
       throwIfAborted(signals);
+      if (plan.waitUntil === undefined) {
+        const message = `${describeTarget(plan.target)} expired before its grant arrived`;
+        throw new LockLostError(message, { reason: "deadline", cause: error });
+      }
       if (!hasTimeLeft(plan)) {
         throw notGranted(plan);
       }
-      deadline = plan.waitUntil + context.transport.settings.timeoutMs;
+      // The endpoints have worked, so they may now refuse connections for as long as the wait lasts.
+      policy.deadline = plan.waitUntil + context.transport.settings.timeoutMs;
     }
   }
 }
@@ -93,6 +134,7 @@ async function inSharedSession(context: LockContext, plan: ClaimPlan, lease: Lea
   const { queue } = lease;
   const signals: Signals = [plan.caller.signal, context.closing, lease.signal];
   const waiter: Waiter = { target: plan.target, own, canWait: plan.waitUntil !== undefined };
+  let rejections = 0;
   queue.join(waiter);
   try {
     for (;;) {
@@ -101,27 +143,38 @@ async function inSharedSession(context: LockContext, plan: ClaimPlan, lease: Lea
       if (queue.leadsBack(inTheWay, waiter)) {
         throw new DeadlockError(`the holder of ${describeTarget(plan.target)} waits for a lock of the caller`);
       }
-      const changed = queue.changed.signal;
       if (inTheWay.length === 0 && !queue.isBehind(waiter)) {
         try {
           return await new ClaimRequest(context, plan, lease).run();
         } catch (error) {
-          if (error instanceof SessionEndedError && error.problem !== undefined) {
-            lease.rejected(error.problem);
-          }
-          const isRetried =
-            error instanceof DeadlockError && error.problem && !queue.isCallersCycle(error.problem, waiter);
-          if (!isRetried) {
-            throw error;
-          }
+          throwUnlessOthersCycle(error, lease, waiter);
+          rejections += 1;
+        }
+        if (rejections === REJECTIONS_BEFORE_WARNING) {
+          const advice = "If it holds a lock of that cycle, pass that lock's signal to get a DeadlockError.";
+          const details = `${describeTarget(plan.target)}. ${advice}`;
+          context.warnOnce(`the call ${placeOf(plan.caller)} waits in a cycle of sessions`, details);
         }
       }
       if (!hasTimeLeft(plan)) {
         throw notGranted(plan);
       }
-      await pauseUntil(Math.min(now() + DEADLOCK_RETRY_MS, plan.waitUntil ?? 0), [...signals, changed]);
+      const retryMs =
+        rejections === 0 ? DEADLOCK_RETRY_MS : Math.min(DEADLOCK_FIRST_RETRY_MS * 2 ** rejections, DEADLOCK_RETRY_MS);
+      await queue.sleep(waiter, Math.min(now() + retryMs, plan.waitUntil ?? 0), signals);
     }
   } finally {
     queue.leave(waiter);
+  }
+}
+
+/** Returns if the error is a `would-deadlock` that another user of the session may resolve. */
+function throwUnlessOthersCycle(error: unknown, lease: Lease, waiter: Waiter): void {
+  if (error instanceof SessionEndedError && error.problem !== undefined) {
+    lease.rejected(error.problem);
+  }
+  const problem = error instanceof DeadlockError ? error.problem : undefined;
+  if (problem === undefined || (waiter.canWait && lease.queue.isCallersCycle(problem, waiter))) {
+    throw error;
   }
 }

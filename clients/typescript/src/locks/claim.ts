@@ -1,8 +1,7 @@
 /** A claim from its grant to its deletion (C7, C8, C10). */
 
 import { at, BACKGROUND, type Cancel, now } from "../clock.js";
-import { describe, LockLostError, type LossReason } from "../errors.js";
-import type { Schemas } from "../schemas.js";
+import { describe, type ErrorDetails, LockLostError, type LossReason } from "../errors.js";
 import { onAbort, pollOnRead } from "../signals.js";
 import type { LockContext } from "./context.js";
 import { deleteClaim } from "./deletion.js";
@@ -52,12 +51,6 @@ export function claimsBehind(signal: AbortSignal | undefined): Claim[] {
   return claim === undefined ? [] : [claim, ...claimsBehind(claim.outerSignal)];
 }
 
-export function isListed(grant: GrantTerms, view: Schemas["KeepaliveView"]): boolean {
-  // The token alone would not do: another cluster can have the same one, in a session with the same id.
-  const own = view.claims.filter((listed) => listed.claim === grant.id && listed.state === "held");
-  return [...grant.tokens.values()].every((token) => own.some((listed) => listed.fencing_token === token));
-}
-
 export class Claim {
   readonly context: LockContext;
   readonly lease: Lease;
@@ -70,7 +63,7 @@ export class Claim {
   readonly released: Promise<void>;
   /** Whether the client will learn when the work ends. */
   isBlock: boolean;
-  /** Whether the program has been given the error of its loss. */
+  /** Whether its loss has been thrown to the program. */
   isLossReported = false;
   readonly #controller = new AbortController();
   readonly #givenUpAt: number;
@@ -100,7 +93,8 @@ export class Claim {
       onAbort([this.outerSignal], (reason) => this.#controller.abort(reason)),
     ];
     claimsBySignal.set(this.signal, this);
-    lease.claims.add(this);
+    lease.add(this);
+    context.held.add(this);
   }
 
   get target(): Target {
@@ -121,15 +115,11 @@ export class Claim {
     return this.#reason;
   }
 
-  /** Returns an error to throw, unless it is held. */
-  loss(details: { applied?: "unknown"; cause?: unknown } = {}): LockLostError | undefined {
+  /** Returns an error to throw, unless it is held. By default, the work that it interrupts may have taken effect. */
+  loss(details: ErrorDetails = {}): LockLostError | undefined {
     const { reason } = this;
     this.isLossReported ||= reason !== undefined;
     return reason === undefined ? undefined : this.#error(reason, details);
-  }
-
-  isListedIn(view: Schemas["KeepaliveView"]): boolean {
-    return isListed(this.terms, view);
   }
 
   markLost(reason: LossReason): void {
@@ -139,6 +129,7 @@ export class Claim {
   signalLoss(): void {
     if (this.#reason !== undefined && !this.#isSignalled) {
       this.#isSignalled = true;
+      this.context.held.delete(this);
       this.#cancels.forEach((cancel) => cancel());
       this.#controller.abort(this.#error(this.#reason, {}));
     }
@@ -148,8 +139,7 @@ export class Claim {
   revoked(): void {
     this.#poll();
     this.#lose("revoked");
-    this.lease.claims.delete(this);
-    this.lease.queue.changed.notify();
+    this.lease.remove(this);
     if (this.lease.terms.isSole) {
       this.lease.stopRenewing();
     }
@@ -207,7 +197,7 @@ export class Claim {
 
   #delete(): Promise<void> {
     if (this.#deletion === undefined) {
-      const onGone = (): void => void this.lease.claims.delete(this);
+      const onGone = (): void => this.lease.remove(this);
       this.#deletion = deleteClaim(this.context, { path: this.terms.path, lease: this.lease, onGone });
       // Not every caller waits for it.
       this.#deletion.catch(() => undefined);
@@ -215,7 +205,11 @@ export class Claim {
     return this.#deletion;
   }
 
-  #error(reason: LossReason, details: { applied?: "unknown"; cause?: unknown }): LockLostError {
-    return new LockLostError(`${describeTarget(this.target)} ${EXPLANATIONS[reason]}`, { ...details, reason });
+  #error(reason: LossReason, details: ErrorDetails): LockLostError {
+    return new LockLostError(`${describeTarget(this.target)} ${EXPLANATIONS[reason]}`, {
+      applied: "unknown",
+      ...details,
+      reason,
+    });
   }
 }

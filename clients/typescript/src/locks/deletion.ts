@@ -17,7 +17,7 @@ export async function sendDelete(
   target: Pick<Request, "path" | "query">,
   policy: Policy,
 ): Promise<void> {
-  await transport.send({ ...target, method: "DELETE" }, { hedgeMs: HEDGE_MS, ...policy });
+  await transport.send({ ...target, method: "DELETE" }, { lane: "deletions", hedgeMs: HEDGE_MS, ...policy });
 }
 
 /**
@@ -26,10 +26,10 @@ export async function sendDelete(
  */
 export async function deleteClaim(
   context: LockContext,
-  claim: { path: string; lease: Lease | undefined; onGone?: () => void },
+  claim: { path: string; lease: Lease | undefined; onGone: () => void },
 ): Promise<void> {
   const { transport } = context;
-  const { path, lease } = claim;
+  const { path, lease, onGone } = claim;
   const timeoutMs = Math.min(transport.settings.timeoutMs, lease?.isLive() ? lease.terms.ttlMs : CLEANUP_MS);
   const policy = { deadline: now() + timeoutMs };
   if (lease === undefined || lease.terms.isSole) {
@@ -37,17 +37,13 @@ export async function deleteClaim(
     await context.track(sendDelete(transport, { path: lease?.terms.path ?? path }, policy));
     return;
   }
-  function gone(): void {
-    claim.onGone?.();
-    lease?.queue.changed.notify();
-  }
   try {
     await context.track(sendDelete(transport, { path }, policy));
   } catch (error) {
-    void repeatWhileLive(transport, path, lease).then(gone);
+    void repeatWhileLive(transport, path, lease).then(onGone);
     throw error;
   }
-  gone();
+  onGone();
 }
 
 /** The session's keepalives would otherwise keep the claim for ever. */

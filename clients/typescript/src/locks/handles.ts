@@ -6,7 +6,7 @@ import type { Grant, Guard, Leadership, Lock, LockSet, Work } from "../api/locks
 import { checkArgument, checkOptions } from "../arguments.js";
 import { encodeValue } from "../config/item.js";
 import { bindGuard, sendWrite } from "../config/write.js";
-import { hasCode, LockLostError, type LossReason } from "../errors.js";
+import { type ErrorDetails, hasCode, type LockLostError, type LossReason } from "../errors.js";
 import { HEDGE_MS } from "../http/call.js";
 import type { Claim } from "./claim.js";
 import { runInBlock } from "./nesting.js";
@@ -44,7 +44,7 @@ class GrantHandle implements Grant {
     claim.isBlock = true;
     return async () => {
       // A second error would wrap the one that is leaving the scope in a SuppressedError.
-      const loss = claim.isLossReported || claim.isReleased ? undefined : claim.loss({ applied: "unknown" });
+      const loss = claim.isLossReported || claim.isReleased ? undefined : claim.loss();
       await claim.releaseOrWarn();
       if (loss !== undefined) {
         throw loss;
@@ -94,8 +94,8 @@ export class LeadershipHandle extends GrantHandle implements Leadership {
   }
 }
 
-function throwIfLost(claim: Claim): void {
-  const loss = claim.loss();
+function throwIfLost(claim: Claim, details?: ErrorDetails): void {
+  const loss = claim.loss(details);
   if (loss !== undefined) {
     throw loss;
   }
@@ -108,7 +108,7 @@ async function downgrade(claim: Claim, options: CallOptions): Promise<void> {
   try {
     await claim.context.transport.send(request, {
       signals: [options.signal],
-      veto: () => claim.loss(),
+      veto: () => claim.loss({ applied: "no" }),
       hedgeMs: HEDGE_MS,
     });
   } catch (error) {
@@ -119,20 +119,21 @@ async function downgrade(claim: Claim, options: CallOptions): Promise<void> {
     throw error;
   }
   claim.target.parts[0].mode = "shared";
-  claim.lease.queue.changed.notify();
+  claim.lease.queue.wake(claim.target);
 }
 
 /** Runs work under a claim, releases it when the work has settled, and reports a loss. */
 export async function runBlock<Held, Result>(claim: Claim, held: Held, work: Work<Held, Result>): Promise<Result> {
   const lossInBlock = (cause?: unknown): LockLostError | undefined =>
-    claim.reason === "released" ? undefined : claim.loss({ applied: "unknown", cause });
+    claim.reason === "released" ? undefined : claim.loss({ cause });
   try {
-    throwIfLost(claim);
+    throwIfLost(claim, { applied: "no" });
     let result: Result;
     try {
       result = await runInBlock(claim, () => work(held));
     } catch (error) {
-      throw error instanceof LockLostError ? error : (lossInBlock(error) ?? error);
+      // The work's own error says only whether its last step took effect.
+      throw lossInBlock(error) ?? error;
     }
     const loss = lossInBlock();
     if (loss !== undefined) {

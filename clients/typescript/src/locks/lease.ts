@@ -4,7 +4,7 @@ import { now } from "../clock.js";
 import { ClosedError, type LossReason, type Problem, SessionEndedError } from "../errors.js";
 import type { Schemas } from "../schemas.js";
 import { pollOnRead } from "../signals.js";
-import type { Claim } from "./claim.js";
+import type { Claim, GrantTerms } from "./claim.js";
 import { SessionQueue } from "./queue.js";
 
 export const DEFAULT_TTL_MS = 15_000;
@@ -23,11 +23,18 @@ export function sessionPath(id: string): string {
   return `/v1/sessions/${encodeURIComponent(id)}`;
 }
 
+/** Returns a check of whether a keepalive lists a grant as held. */
+export function listing(view: Schemas["KeepaliveView"]): (grant: GrantTerms) => boolean {
+  // The token alone would not do: another cluster can have the same one, in a session with the same id.
+  const held = new Set(view.claims.map((listed) => [listed.state, listed.claim, listed.fencing_token].join()));
+  return (grant) => [...grant.tokens.values()].every((token) => held.has(["held", grant.id, token].join()));
+}
+
 export class Lease {
   readonly terms: LeaseTerms;
   /** Its claims that were granted, and that the server may still have. */
   readonly claims = new Set<Claim>();
-  readonly queue = new SessionQueue(this.claims);
+  readonly queue = new SessionQueue();
   /** Aborts when it ends or begins to close. While it closes, it is still renewed. */
   readonly signal: AbortSignal;
   readonly #controller = new AbortController();
@@ -62,11 +69,23 @@ export class Lease {
       return;
     }
     this.#renewedAt = Math.max(this.#renewedAt, sentAt);
+    const isListed = listing(view);
     for (const claim of this.claims) {
-      if (claim.grantedAt < sentAt && !claim.isListedIn(view)) {
+      if (claim.grantedAt < sentAt && !isListed(claim.terms)) {
         claim.revoked();
       }
     }
+  }
+
+  add(claim: Claim): void {
+    this.claims.add(claim);
+    this.queue.granted(claim);
+  }
+
+  /** Records that the server no longer has a claim. */
+  remove(claim: Claim): void {
+    this.claims.delete(claim);
+    this.queue.ended(claim);
   }
 
   /** Records that the server no longer has the session. */

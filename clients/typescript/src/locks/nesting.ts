@@ -50,18 +50,15 @@ export function placeOf(caller: Caller): string {
 export function warnIfNested(context: LockContext, target: Target, caller: Caller, own: OwnLocks): Cancel {
   const startedAt = now();
   function check(): void {
-    const claims = context.renewer.leases.flatMap((lease) => [...lease.claims]);
+    const claims = context.held.sharing(target);
     const suspects = claims.filter((claim) => claim.grantedAt <= startedAt && mayBeOwn(claim, own));
     const [holder] = blockers(target, suspects);
     if (holder === undefined) {
       return;
     }
     const places = `the call ${placeOf(caller)} waits for a lock that this process acquired ${placeOf(holder.caller)}`;
-    if (!context.warned.has(places)) {
-      context.warned.add(places);
-      const advice = "Locks are not reentrant: if the holder awaits this call, it cannot succeed.";
-      context.transport.settings.warn(`${places}: ${describeTarget(holder.target)}. ${advice}`);
-    }
+    const advice = "Locks are not reentrant: if the holder awaits this call, it cannot succeed.";
+    context.warnOnce(places, `${describeTarget(holder.target)}. ${advice}`);
   }
   return at(startedAt + WARNING_DELAY_MS, check, BACKGROUND);
 }

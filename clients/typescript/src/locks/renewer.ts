@@ -35,6 +35,7 @@ export class Renewer {
 
   constructor(transport: Transport) {
     this.#transport = transport;
+    transport.onOtherCluster = () => this.#renewAllNow();
   }
 
   get leases(): Lease[] {
@@ -44,6 +45,14 @@ export class Renewer {
   /** Renews a lease until it ends. */
   add(lease: Lease): void {
     this.#schedule(lease, 0);
+  }
+
+  /** A promoted standby has the sessions of its primary, and any other cluster has not. A keepalive tells which it is. */
+  #renewAllNow(): void {
+    for (const [lease, dueAt] of this.#dueAt) {
+      this.#dueAt.set(lease, dueAt === Infinity ? dueAt : -Infinity);
+    }
+    this.#wakeBy(now());
   }
 
   #schedule(lease: Lease, notBefore: number): void {

@@ -10,10 +10,10 @@ import { bodyOf } from "../http/replies.js";
 import type { Transport } from "../http/transport.js";
 import type { Schemas } from "../schemas.js";
 import { firstAborted, pauseUntil, type Signals, throwIfAborted } from "../signals.js";
-import { type Caller, Claim, type GrantTerms, isListed } from "./claim.js";
+import { type Caller, Claim, type GrantTerms } from "./claim.js";
 import type { LockContext } from "./context.js";
 import { deleteClaim } from "./deletion.js";
-import { Lease } from "./lease.js";
+import { Lease, listing } from "./lease.js";
 import { keepaliveHedgeMs, sendKeepalive } from "./renewer.js";
 import { claimFields, claimPath, describeTarget, type Target } from "./target.js";
 
@@ -60,7 +60,11 @@ export class ClaimRequest {
       return await this.#obtain();
     } catch (error) {
       if ((this.#mayExist || this.#lease?.terms.isSole) && !this.#context.keepsSessions) {
-        await settledBy(now() + WITHDRAWAL_MS, deleteClaim(this.#context, { path: this.#path, lease: this.#lease }));
+        const onGone = (): void => this.#lease?.queue.wake(this.#plan.target);
+        await settledBy(
+          now() + WITHDRAWAL_MS,
+          deleteClaim(this.#context, { path: this.#path, lease: this.#lease, onGone }),
+        );
       }
       throw error;
     }
@@ -125,10 +129,18 @@ export class ClaimRequest {
     const ended = new AbortController();
     let call: Call;
     if (waitUntil === undefined) {
-      call = new Call(this.#transport, { ...request, json: () => fields }, { signals, hedgeMs: HEDGE_MS });
+      call = new Call(
+        this.#transport,
+        { ...request, json: () => fields },
+        { signals, lane: "claims", hedgeMs: HEDGE_MS },
+      );
     } else {
       const json = (): object => ({ ...fields, ...waitFields(waitUntil) });
-      call = new Call(this.#transport, { ...request, json }, { signals, waitUntil, attemptWaitMaxMs: WAIT_MAX_MS });
+      call = new Call(
+        this.#transport,
+        { ...request, json },
+        { signals, lane: "claims", waitUntil, attemptWaitMaxMs: WAIT_MAX_MS },
+      );
       void this.#probe(call, [ended.signal]);
     }
     try {
@@ -154,7 +166,7 @@ export class ClaimRequest {
       if (firstAborted(signals) !== undefined) {
         return;
       }
-      const found = await this.#read({ signals, hedgeMs: HEDGE_MS });
+      const found = call.isUnderWay ? await this.#read({ signals, lane: "probes", hedgeMs: HEDGE_MS }) : undefined;
       if (found?.view?.state === "queued") {
         ahead = positionOf(found.view) - 1;
         await this.#renewWhileQueued(found.view.session, signals);
@@ -179,7 +191,7 @@ export class ClaimRequest {
   async #renewWhileQueued(session: string, signals: Signals): Promise<void> {
     if (this.#lease === undefined) {
       const hedgeMs = keepaliveHedgeMs(this.#plan.ttlMs);
-      await sendKeepalive(this.#transport, session, { signals, hedgeMs }).catch(() => undefined);
+      await sendKeepalive(this.#transport, session, { signals, lane: "probes", hedgeMs }).catch(() => undefined);
     }
   }
 
@@ -193,7 +205,7 @@ export class ClaimRequest {
       const reply = await sendKeepalive(this.#transport, session, policy);
       const view = bodyOf(reply, "KeepaliveView");
       this.#lease?.renewed(reply.sentAt, view);
-      if (!isListed(terms, view)) {
+      if (!listing(view)(terms)) {
         throw revoked();
       }
       return reply.sentAt;

@@ -8,7 +8,7 @@ import { UnavailableError } from "../errors.js";
 import { HEDGE_MS, type Policy } from "../http/call.js";
 import type { Request } from "../http/endpoint.js";
 import type { Schemas } from "../schemas.js";
-import { throwIfAborted } from "../signals.js";
+import { pauseUntil, throwIfAborted } from "../signals.js";
 import { BLOCK_GRACE_MS } from "./claim.js";
 import type { LockContext } from "./context.js";
 import { CLEANUP_MS, sendDelete } from "./deletion.js";
@@ -27,7 +27,10 @@ export async function openLease(
   const id = randomUUID();
   const path = sessionPath(id);
   const body: Schemas["SessionRequest"] = { ttl_ms: ttlMs, lock_delay_ms: lockDelayMs, name: transport.settings.name };
-  let reply = await transport.send({ method: "PUT", path, json: () => body }, { ...policy, hedgeMs: HEDGE_MS });
+  let reply = await transport.send(
+    { method: "PUT", path, json: () => body },
+    { ...policy, lane: "claims", hedgeMs: HEDGE_MS },
+  );
   // A slow write has used up much of the lease. A keepalive does not wait for the disks.
   if (now() - reply.sentAt > ttlMs / 3) {
     reply = await sendKeepalive(transport, id, { ...policy, hedgeMs: keepaliveHedgeMs(ttlMs) });
@@ -49,7 +52,7 @@ export async function closeLeases(
   if (!context.keepsSessions) {
     const deadline = now() + BLOCK_GRACE_MS;
     // An acquire that has just returned becomes a block only when its `await using` has run.
-    await new Promise(setImmediate);
+    await pauseUntil(now(), []);
     const blocks = leases.flatMap((lease) => [...lease.claims]).filter((claim) => claim.isBlock);
     await settledBy(deadline, Promise.all(blocks.map((claim) => claim.released)));
     await settledBy(deadline, Promise.allSettled(pending));

@@ -86,6 +86,10 @@ export function claimFields({ kind, parts }: Target): object {
   }
 }
 
+export function keyOf({ kind, name }: Pick<Part, "kind" | "name">): string {
+  return `${kind} ${name}`;
+}
+
 export function isSameLock(one: Part, other: Part): boolean {
   return one.name === other.name && one.kind === other.kind;
 }
