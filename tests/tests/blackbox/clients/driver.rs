@@ -12,7 +12,7 @@ use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::process::{Child, ChildStdout, Command};
 use tokio::sync::{Mutex, OnceCell};
 
-use super::{run, tool};
+use super::{run, tool, typescript};
 
 /// Longer than any wait of a scenario plus a client's deadline.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(120);
@@ -24,7 +24,7 @@ pub(super) enum Connection<'a> {
     PodDir(&'a Path),
 }
 
-pub(super) const CLIENTS: [&str; 4] = ["rust", "python", "python-async", "go"];
+pub(super) const CLIENTS: [&str; 5] = ["rust", "python", "python-async", "go", "typescript"];
 
 pub(super) struct Driver {
     pub(super) name: &'static str,
@@ -42,6 +42,7 @@ async fn program(name: &str) -> Result<Command> {
     let script = match name {
         "rust" => return Ok(tool(env!("CARGO_BIN_EXE_holdfast-driver"))),
         "go" => return Ok(tool(go_driver().await?)),
+        "typescript" => return Ok(typescript(&["node", "tests/driver.js"])),
         "python" => "clients/python/tests/driver.py",
         _ => "clients/python/tests/async_driver.py",
     };

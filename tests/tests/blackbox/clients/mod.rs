@@ -1,9 +1,8 @@
-//! The Rust, Python and Go clients against real nodes.
+//! The Rust, Python, Go and TypeScript clients against real nodes.
 //!
 //! [`contract`] has a scenario for each rule of the client contract. [`scenarios`] runs all clients at once through each fault, and
 //! [`under_faults`] does so with hundreds of locks.
-//! [`packages`] installs the Python and Go clients as a user does,
-//! and runs the examples of the manual and the clients' own tests.
+//! [`packages`] installs the clients as a user does, and runs the examples of the manual and the clients' own tests.
 
 mod contenders;
 mod contract;
@@ -28,6 +27,13 @@ pub(crate) fn tool(program: impl AsRef<OsStr>) -> Command {
         command.env_remove(name);
     }
     command.arg(program).env_remove("PYTHONPATH").kill_on_drop(true);
+    command
+}
+
+/// Builds a command that runs in a built copy of the TypeScript client.
+fn typescript(words: &[&str]) -> Command {
+    let mut command = tool(in_checkout(".ci/tools/get-typescript-client"));
+    command.args(words);
     command
 }
 

@@ -1,13 +1,13 @@
-//! The Python and Go clients as packages: their installation, the examples of the manual, and their own tests.
+//! The clients as packages: their installation, the examples of the manual, and their own tests.
 
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
 use futures_util::future::try_join_all;
-use holdfast_tests::harness::{AccessMode, Binary, Cluster, Scratch, Security, in_checkout};
+use holdfast_tests::harness::{AccessMode, Binary, Cluster, Scratch, Security, cpu, in_checkout};
 use tokio::process::Command;
 
-use super::{run, tool};
+use super::{run, tool, typescript};
 
 /// Each Go example is the body of one function.
 const GO_PROGRAM: &str = r#"package main
@@ -143,6 +143,42 @@ async fn go_and_shell_examples(page: &str) -> Result<()> {
 }
 
 #[tokio::test]
+async fn the_packed_typescript_client_runs_in_an_empty_project_on_the_oldest_and_the_newest_node()
+-> Result<()> {
+    let examples = examples("docs/guides/typescript.md", "ts")?;
+    let first = examples.first().context("there is an example")?;
+    ensure!(first.lines().count() <= 6 && first.contains(".withLock("), "{first}");
+    // The compiler must turn `await using` into plain JavaScript, and need no types of Node.
+    let options =
+        r#"{"compilerOptions": {"strict": true, "target": "es2022", "module": "node16", "types": []}}"#;
+    let required = r#"import holdfast = require("holdfast-client");
+        void new holdfast.Client().withLock("nightly", ({ token }) => console.log("held:", token > 0));"#;
+    for node in run(&mut typescript(&["--nodes"])).await?.lines() {
+        let project = Project::new().await?;
+        project.write("package.json", "{}")?;
+        project.write("tsconfig.json", options)?;
+        project.write("first.mjs", first)?;
+        project.write("examples.mts", &examples.join("\n"))?;
+        project.write("required.cts", required)?;
+        let script = format!(
+            r#""$CHECKOUT/.ci/pack-clients" packed
+            test -f packed/holdfast_client-*-py3-none-any.whl
+            tools="$CHECKOUT/.ci/tools/get-typescript-client"
+            "$tools" npm install --silent --cache "$PWD/npm" --prefix "$PWD" "$PWD"/packed/holdfast-client-*.tgz
+            "$tools" node node_modules/typescript/bin/tsc --project "$PWD" >&2
+            ls node_modules
+            '{node}' first.mjs
+            holdfast config get report/status
+            '{node}' required.cjs
+            '{node}' examples.mjs"#
+        );
+        let expected = "holdfast-client\nreadyheld: true\nleader: 10.0.0.7:8080\nput app/theme\ndelete app/theme\nport 8080\n";
+        assert_eq!(project.sh(&script).await?, expected, "{node}");
+    }
+    Ok(())
+}
+
+#[tokio::test]
 async fn the_rust_examples_of_the_releases_run() -> Result<()> {
     rust_examples(env!("CARGO_BIN_EXE_released-examples"), "").await?;
     let printed = rust_examples(env!("CARGO_BIN_EXE_released-examples-fbbdfd7f"), "live").await?;
@@ -192,6 +228,37 @@ async fn the_tests_of_the_python_client_pass() -> Result<()> {
     pytest.args(["-q", "-p", "no:cacheprovider"]).env("PYTHONPATH", in_checkout("clients/python/src"));
     let printed = run(&mut pytest).await?;
     ensure!(printed.contains(" passed") && !printed.contains("skipped"), "{printed}");
+    Ok(())
+}
+
+/// Runs the test files of the TypeScript client whose names `grep -E` selects with these arguments.
+async fn typescript_suite(node: &str, selection: &str) -> Result<()> {
+    let scratch = Scratch::new()?;
+    let script = format!("'{node}' --test --test-reporter=tap $(ls tests/*.test.js | grep -E {selection})");
+    let mut command = typescript(&["sh", "-c", &script]);
+    command.env("TMPDIR", scratch.path()).env("HOLDFAST_BIN", Binary::locate()?.path().canonicalize()?);
+    let printed = run(&mut command).await?;
+    ensure!(!printed.contains("# pass 0\n") && printed.contains("# skipped 0\n"), "{printed}");
+    Ok(())
+}
+
+#[tokio::test]
+async fn the_quick_tests_of_the_typescript_client_pass() -> Result<()> {
+    typescript_suite("node", "-v 'load|recipes|releases'").await
+}
+
+#[tokio::test]
+async fn the_slow_tests_of_the_typescript_client_pass() -> Result<()> {
+    let _cpu = cpu::half_at_any_size().await;
+    typescript_suite("node", "'load|recipes|releases'").await
+}
+
+/// These depend on the internals of Node's signals and sockets.
+#[tokio::test]
+async fn the_typescript_client_sees_a_loss_and_exits_on_the_oldest_and_the_newest_node() -> Result<()> {
+    for node in run(&mut typescript(&["--nodes"])).await?.lines() {
+        typescript_suite(node, "'loss|process|settings'").await?;
+    }
     Ok(())
 }
 

@@ -35,7 +35,7 @@ enum FleetFault {
     },
     SlowDisks,
     OtherCluster,
-    /// Of all clients but this one: the next is closed, the second paused, and the third killed.
+    /// Of the three clients after this one: the first is closed, the second paused, and the third killed.
     Clients {
         spared: usize,
     },
@@ -223,7 +223,7 @@ fn faults() -> Result<Vec<FleetFault>> {
 
 #[tokio::test]
 async fn no_lock_is_lost_or_held_twice() -> Result<()> {
-    // Up to eight clients renew short leases while the disks are slow, which leaves no time to wait for a core.
+    // Up to ten clients renew short leases while the disks are slow, which leaves no time to wait for a core.
     let _cpu = cpu::all().await;
     let disks = HostFaults::compile()?;
     let cluster = Cluster::start_with(3, &disks.options()).await?;
