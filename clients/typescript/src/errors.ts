@@ -129,7 +129,9 @@ const CLASSES = new Map<string, typeof HoldfastError>([
 ]);
 
 export function fromProblem(problem: Problem, applied: Applied = problem.applied): HoldfastError {
-  const kind = CLASSES.get(problem.code) ?? (problem.status >= 500 ? UnavailableError : HoldfastError);
+  const hasExpired = problem.code === "claim-ended" && problem.reason === "expired";
+  const code = hasExpired ? "session-expired" : problem.code;
+  const kind = CLASSES.get(code) ?? (problem.status >= 500 ? UnavailableError : HoldfastError);
   const hint = problem.hint === undefined ? "" : `\n${problem.hint}`;
   const earlier = applied === problem.applied ? "" : "; an earlier attempt may have been applied";
   return new kind(`${problem.code}: ${problem.detail}${earlier}${hint}`, { problem, applied });

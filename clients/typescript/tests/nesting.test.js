@@ -120,3 +120,14 @@ test("a session with many locks is renewed beside others, and its end cancels it
     [...names.map(() => "closed"), undefined],
   );
 });
+
+test("a wait whose session is ended under it says so", async (t) => {
+  await node.client(t).lock("awaited");
+  const client = node.client(t);
+  const session = await client.session({ ttlMs: 3_600_000 });
+  const waiting = assert.rejects(client.lock("awaited", { session }), { name: "SessionEndedError" });
+  await eventually(async () => (await node.api("locks/awaited")).queue.length === 1);
+  await fetch(`${node.endpoint}/v1/sessions/${session.id}?lost=true`, { method: "DELETE" });
+  await waiting;
+  assert.equal(session.signal.aborted, true);
+});

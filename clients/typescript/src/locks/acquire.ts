@@ -111,9 +111,7 @@ async function inOwnSession(context: LockContext, plan: ClaimPlan): Promise<Clai
       const lease = plan.target.kind === "lock set" ? await openLease(context, wanted, policy) : undefined;
       return await new ClaimRequest(context, plan, lease).run();
     } catch (error) {
-      const hasExpired =
-        error instanceof SessionEndedError || (hasCode(error, "claim-ended") && error.problem?.reason === "expired");
-      if (!hasExpired) {
+      if (!(error instanceof SessionEndedError)) {
         throw error;
       }
       throwIfAborted(signals);
