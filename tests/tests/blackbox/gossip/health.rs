@@ -57,7 +57,14 @@ async fn lose_one(cluster: &mut Cluster) -> Result<()> {
     cluster.node_mut(gone).kill()?;
     for index in others {
         wait_gossip_status(cluster, index, &without).await?;
-        let statuses = logged_statuses(&cluster.nodes()[index], all[gone].0)?;
+        // The view can show a status before its line has reached the log.
+        let logged = poll("the log to show the death", TIMEOUT, async || {
+            match logged_statuses(&cluster.nodes()[index], all[gone].0) {
+                Ok(statuses) if statuses.last().is_some_and(|last| last == "dead") => Polled::Ready(statuses),
+                other => Polled::NotYet(format!("n{index}: {other:?}")),
+            }
+        });
+        let statuses = logged.await?;
         ensure!(statuses.ends_with(&["suspect".to_owned(), "dead".to_owned()]), "n{index}: {statuses:?}");
     }
     let agreed = poll("the others to know that they agree", TIMEOUT, async || {
