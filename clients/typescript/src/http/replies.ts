@@ -24,10 +24,6 @@ export function problemOf(reply: Reply): Problem | undefined {
   }
 }
 
-export function revisionOf(reply: Reply): number {
-  return Number(reply.headers["revision"]);
-}
-
 export function modRevisionOf(reply: Reply): number {
   return Number(reply.headers.etag?.replace(/\D/g, ""));
 }
