@@ -13,6 +13,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::{Stream, stream};
+use holdfast_core::LogTime;
 use holdfast_core::domain::Proposal;
 use holdfast_storage::encryption::Keys;
 use holdfast_storage::log_db::{LogDb, LogOpenError, MetaRow, entry_key};
@@ -63,10 +64,20 @@ impl LogStore {
         for row in [MetaRow::Committed, MetaRow::Purged] {
             store.meta::<LogId>(row)?.map_err(damaged)?;
         }
+        store.resume_clock();
         match store.meta(MetaRow::Acknowledged)?.map_err(damaged)? {
             Some(acknowledged) => Err(store.reverted(acknowledged).into()),
             None => Ok(store),
         }
+    }
+
+    /// Starts the clock from the last stored proposal. That arrived before this start, so the clock stays a lower bound.
+    fn resume_clock(&self) {
+        let bounds = self.db.bounds();
+        let Some((first, last)) = bounds.first.zip(bounds.last) else { return };
+        // An entry that cannot be read is reported where it is needed.
+        let time_at = |index: u64| time_of(&self.entries(index, index + 1, 0).ok()?.pop()?);
+        self.clock.lock().on_append(last, (first..=last).rev().find_map(time_at));
     }
 
     /// The first failure of the log's database, which is permanent.
@@ -195,6 +206,13 @@ impl LogStore {
         let entries = self.next_entries(range)?;
         check()?;
         Ok(entries)
+    }
+}
+
+fn time_of(entry: &Entry) -> Option<LogTime> {
+    match &entry.payload {
+        EntryPayload::Normal(proposal) => Proposal::time_of(&proposal.0),
+        EntryPayload::Blank | EntryPayload::Membership(_) => None,
     }
 }
 
@@ -349,11 +367,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
                 return Err(error.into());
             }
             probe::report(|| RaftStep::Appended(probe::summary(&entry)));
-            let time = match &entry.payload {
-                EntryPayload::Normal(proposal) => Proposal::time_of(&proposal.0),
-                EntryPayload::Blank | EntryPayload::Membership(_) => None,
-            };
-            self.clock.lock().on_append(index, time);
+            self.clock.lock().on_append(index, time_of(&entry));
             rows.push(codec::encode_entry(&entry_key(index), &entry));
         }
         match first {

@@ -6,9 +6,10 @@ use std::future::Future;
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Instant;
 
 use futures_util::{FutureExt, StreamExt};
-use holdfast_core::NodeId;
+use holdfast_core::{LogTime, NodeId};
 use holdfast_storage::log_db::LogDb;
 use openraft::RaftLogReader;
 use openraft::alias::OneshotReceiverOf;
@@ -73,6 +74,22 @@ fn crashed(fixture: &Fixture) -> (PathBuf, LogStore) {
     copy_dir(fixture.store.db.path(), &copy);
     let store = LogStore::open(&copy, &Default::default()).unwrap();
     (copy, store)
+}
+
+#[tokio::test]
+async fn the_clock_runs_from_the_last_proposal_after_a_restart() {
+    let mut fixture = fixture();
+    // The format, the level and the time of a proposal.
+    let proposal_at = |index, time_ms| entry(1, index, vec![1, 1, time_ms]);
+    let blank = |term, index| Entry { log_id: LogId::new(leader(term), index), payload: Payload::Blank };
+    append(&mut fixture.store, vec![proposal_at(0, 50), proposal_at(1, 100), blank(2, 2)]).await;
+
+    let began = Instant::now();
+    let (_, mut restarted) = crashed(&fixture);
+    append(&mut restarted, vec![blank(3, 3)]).await;
+    let reading = restarted.clock.lock().reading();
+    let latest = LogTime::from_ms(100).after_ms(u64::try_from(began.elapsed().as_millis()).unwrap());
+    assert!((LogTime::from_ms(100)..=latest).contains(&reading), "{reading:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
