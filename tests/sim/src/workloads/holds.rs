@@ -33,11 +33,8 @@ pub(super) async fn run_job(actor: &Actor) -> Option<()> {
     } else {
         // As the clients of earlier releases do it.
         let guard = lock().ttl(secs(3)).acquire().await.ok()?;
-        let url = format!(
-            "{}{}/hold",
-            actor.client.endpoints().next()?,
-            path::claim(NAMESPACE, "job", guard.claim())
-        );
+        let claim = path::claim(NAMESPACE, "job", guard.claim());
+        let url = format!("{}{claim}/hold", actor.cluster.url(actor.random_host()));
         let hold = actor.http.post(url).json(&json!({ "min_hold_ms": min_hold.as_millis() }));
         hold.timeout(secs(5)).send().await.ok()?.error_for_status().ok()?;
         guard.release().await.ok()?;
