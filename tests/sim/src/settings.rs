@@ -63,6 +63,10 @@ pub enum Focus {
     UnreachableFollower,
     /// The membership changes while a follower's disk hangs.
     HungFollower,
+    /// The leader's disk hangs.
+    HungLeader,
+    /// The leader's heartbeats arrive, but its entries do not.
+    StarvedLeader,
     /// A follower restarts, and applies what it has missed in large batches.
     RestartedFollower,
     /// Messages reach a leader in a later term.
@@ -74,9 +78,12 @@ pub enum Focus {
 impl Focus {
     const fn features(self) -> &'static [Feature] {
         match self {
-            Self::SlowElection | Self::FailedTransfer | Self::UnreachableFollower | Self::HungFollower => {
-                &[Feature::Keys]
-            }
+            Self::SlowElection
+            | Self::FailedTransfer
+            | Self::UnreachableFollower
+            | Self::HungFollower
+            | Self::HungLeader
+            | Self::StarvedLeader => &[Feature::Keys],
             Self::FullDisks | Self::SlowJoin => &[Feature::Keys, Feature::Locks],
             Self::RestartedFollower => {
                 &[Feature::Keys, Feature::Prefixes, Feature::Schemas, Feature::Watches]

@@ -203,7 +203,9 @@ pub fn find_bugs(names: &[String], focus: Option<Focus>, first: u64, seeds: u64)
             }
             "expiry-outcome-forgotten" => Some(Focus::HungDisks),
             "transfer-never-ends" => Some(Focus::FailedTransfer),
-            "log-dropped-under-join" => Some(Focus::SlowJoin),
+            "log-dropped-under-join" | "change-stops-writes" => Some(Focus::SlowJoin),
+            "hung-leader-stays" => Some(Focus::HungLeader),
+            "starved-leader-stays" => Some(Focus::StarvedLeader),
             "probe-displaces-appends" => Some(Focus::UnreachableFollower),
             "removal-ignores-lag" => Some(Focus::HungFollower),
             "result-depends-on-batch" | "watch-past-skipped" => Some(Focus::RestartedFollower),

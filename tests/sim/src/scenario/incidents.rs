@@ -35,6 +35,11 @@ pub async fn on_one_node(cluster: &'static Cluster) {
     on_node(cluster, kind, victim).await;
 }
 
+async fn on_leader(cluster: &'static Cluster, kind: FaultKind) {
+    let leader = model().log.leader();
+    on_node(cluster, kind, leader).await;
+}
+
 async fn on_follower(cluster: &'static Cluster, kind: FaultKind) {
     let leader = model().log.leader();
     let follower = model().log.voters().into_iter().find(|host| *host != leader);
@@ -90,6 +95,8 @@ pub async fn on_all_nodes(cluster: &'static Cluster) {
         Some(Focus::SlowJoin) => return resize(cluster).await,
         Some(Focus::UnreachableFollower) => return on_follower(cluster, Unreachable).await,
         Some(Focus::HungFollower) => return on_follower(cluster, HungDisk).await,
+        Some(Focus::HungLeader) => return on_leader(cluster, HungDisk).await,
+        Some(Focus::StarvedLeader) => return on_leader(cluster, BlackHole).await,
         Some(Focus::RestartedFollower) => return on_follower(cluster, Stop).await,
         Some(Focus::LateMessages) => return late_messages(cluster).await,
         Some(Focus::Promotion) => return,
