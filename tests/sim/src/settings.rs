@@ -67,6 +67,8 @@ pub enum Focus {
     HungLeader,
     /// The leader's heartbeats arrive, but its entries do not.
     StarvedLeader,
+    /// No node reaches the leader, but it still reaches one follower.
+    DeafLeader,
     /// A follower restarts, and applies what it has missed in large batches.
     RestartedFollower,
     /// Messages reach a leader in a later term.
@@ -83,7 +85,8 @@ impl Focus {
             | Self::UnreachableFollower
             | Self::HungFollower
             | Self::HungLeader
-            | Self::StarvedLeader => &[Feature::Keys],
+            | Self::StarvedLeader
+            | Self::DeafLeader => &[Feature::Keys],
             Self::FullDisks | Self::SlowJoin => &[Feature::Keys, Feature::Locks],
             Self::RestartedFollower => {
                 &[Feature::Keys, Feature::Prefixes, Feature::Schemas, Feature::Watches]

@@ -29,6 +29,11 @@ impl Service {
         }
     }
 
+    /// Resolves when the leader of a later term is known.
+    pub(super) async fn leader_replaced(&self, term: u64) {
+        self.wait_for_leadership(|now| term < now.term && now.leader.is_some()).await;
+    }
+
     /// Waits for a condition that depends only on the [`leadership`].
     pub(super) async fn wait_for_leadership(&self, condition: impl Fn(&Status) -> bool) {
         loop {

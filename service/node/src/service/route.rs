@@ -286,7 +286,7 @@ impl Service {
         });
 
         let deposed = async {
-            self.wait_for_leadership(|now| term < now.term && now.leader.is_some()).await;
+            self.leader_replaced(term).await;
             if effect == Effect::Once {
                 tokio::time::sleep(DEPOSED_LEADER_TIMEOUT).await;
             }
@@ -324,11 +324,7 @@ impl Service {
         let named = self.gossip_snapshot().leader.filter(|leader| status.term <= leader.term.0);
         if let Some(LeaderId { node, term }) = named.filter(|leader| is_other_member(&leader.node))
             && std::mem::take(may_use_gossip)
-            && let Ok((Ok(()) | Err(ServiceError::Unsupported), _)) = tokio::time::timeout(
-                PING_TIMEOUT,
-                self.forward(node, term.0, &Ping, &Requester::ANONYMOUS, None),
-            )
-            .await
+            && self.confirms_leadership(node, term.0).await
         {
             return Ok((node, Some(term.0)));
         }
@@ -337,6 +333,18 @@ impl Service {
         } else {
             ServiceError::no_leader("the cluster currently has no leader; nothing was changed")
         })
+    }
+
+    /// Asks a node whether it leads in this term. It may be unreachable, so the wait also ends when a later leader is known.
+    async fn confirms_leadership(&self, node: NodeId, term: u64) -> bool {
+        tokio::select! {
+            biased;
+            (result, _) = self.forward(node, term, &Ping, &Requester::ANONYMOUS, None) => {
+                matches!(result, Ok(()) | Err(ServiceError::Unsupported))
+            }
+            () = self.leader_replaced(term) => false,
+            () = tokio::time::sleep(PING_TIMEOUT) => false,
+        }
     }
 
     /// Returns the address that a member advertises to clients.

@@ -97,6 +97,7 @@ pub async fn on_all_nodes(cluster: &'static Cluster) {
         Some(Focus::HungFollower) => return on_follower(cluster, HungDisk).await,
         Some(Focus::HungLeader) => return on_leader(cluster, HungDisk).await,
         Some(Focus::StarvedLeader) => return on_leader(cluster, BlackHole).await,
+        Some(Focus::DeafLeader) => return deaf_leader(cluster).await,
         Some(Focus::RestartedFollower) => return on_follower(cluster, Stop).await,
         Some(Focus::LateMessages) => return late_messages(cluster).await,
         Some(Focus::Promotion) => return,
@@ -189,6 +190,25 @@ pub async fn partial_connectivity(cluster: &'static Cluster) {
         !keeps_quorum || model().log.leader() == leader,
         "n{leader} was replaced although it had a quorum"
     );
+    check_quorum_serves(cluster).await;
+}
+
+/// Cuts all links of the leader but one direction. That delays the election, so requests on the other nodes wait for it.
+async fn deaf_leader(cluster: &'static Cluster) {
+    let leader = model().log.leader();
+    let mut followers = model().log.voters();
+    followers.retain(|host| *host != leader);
+    let others = cluster.hosts().filter(|host| *host != leader);
+    let mut cuts = Vec::from_iter(others.flat_map(|host| [(host, leader), (leader, host)]));
+    cuts.retain(|cut| *cut != (leader, followers[0]));
+    Expectation::Nothing.begin();
+    // After a gap in the heartbeats, followers wait for the whole lease.
+    let gap = Fault::begin(cluster, Pause, vec![leader]);
+    sleep(ms(350)).await;
+    drop(gap);
+    sleep(ms(500)).await;
+    let _fault = Fault::cut(cluster, &cuts);
+    liveness::check_waiting_writes_resume(cluster, followers[1]).await;
     check_quorum_serves(cluster).await;
 }
 

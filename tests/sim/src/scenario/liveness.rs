@@ -114,6 +114,32 @@ pub async fn longest_write_gap(cluster: &Cluster, time: Duration) -> Duration {
     times.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap_or_default()
 }
 
+/// Sends writes through a node during an election. Once the new leader has acknowledged one, none may wait for the old leader.
+pub async fn check_waiting_writes_resume(cluster: &Cluster, host: HostId) {
+    let http = cluster.http();
+    let began = os::now();
+    let write_after = async |delay| {
+        sleep(delay).await;
+        let repeatable = write(cluster, &http, host).header("Idempotency-Key", unique_id("probe"));
+        repeatable.send().await.ok()?.error_for_status().ok()?;
+        Some((began + delay, os::now()))
+    };
+    let writes = join_all((0..70).map(|step| write_after(step * ms(50)))).await;
+    let acknowledged = || writes.iter().flatten();
+    let Some(resumed) = acknowledged().map(|(_, ended)| *ended).min() else {
+        fail!("liveness", "n{host} has acknowledged no write")
+    };
+    tracing::info!("writes resumed after {:?}", resumed - began);
+    for (sent, ended) in acknowledged() {
+        let delay = *ended - resumed.max(*sent);
+        check!(
+            "liveness",
+            delay < cluster.settings.prompt_time(),
+            "a write waited {delay:?} under the new leader"
+        );
+    }
+}
+
 /// A node that only cannot be called knows the outcome of every write that it forwards.
 pub async fn check_forwarding(cluster: &Cluster, host: HostId) {
     let http = cluster.http();
