@@ -29,7 +29,9 @@ async fn a_retired_cluster_serves_only_stale_reads_and_backups_under_any_leader(
 
     let scratch = Scratch::new()?;
     for (index, endpoint) in cluster.endpoints().into_iter().enumerate() {
-        let node = impatient(&Client::new([&endpoint])?);
+        // An error shows only the last attempt of its call.
+        let node = Client::builder([&endpoint]).on_retry(|endpoint, error| println!("{endpoint}: {error}"));
+        let node = impatient(&node.build()?);
         rejected(put(&node, "key", "other").await, "cluster-retired")?;
         rejected(node.keepalive(lock.session()).await, "cluster-retired")?;
         rejected(get(&node, "key", &ReadQuery::default()).await, "cluster-retired")?;
