@@ -29,7 +29,10 @@ async fn a_retired_cluster_serves_only_stale_reads_and_backups_under_any_leader(
 
     let scratch = Scratch::new()?;
     for (index, endpoint) in cluster.endpoints().into_iter().enumerate() {
-        // An error shows only the last attempt of its call.
+        #[expect(
+            clippy::print_stdout,
+            reason = "shown after a failure, whose error has only the last attempt"
+        )]
         let node = Client::builder([&endpoint]).on_retry(|endpoint, error| println!("{endpoint}: {error}"));
         let node = impatient(&node.build()?);
         rejected(put(&node, "key", "other").await, "cluster-retired")?;
