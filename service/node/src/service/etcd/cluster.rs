@@ -50,7 +50,7 @@ pub struct EtcdMember {
 }
 
 impl Service {
-    /// Returns whether the cluster level allows the etcd API, and a new cluster has [its defaults](Self::adopt_etcd_defaults). After
+    /// Returns whether the cluster level allows the etcd API, and a new cluster has its defaults (`adopt_etcd_defaults`). After
     /// a first write, it would no longer get them.
     pub fn is_etcd_ready(&self) -> bool {
         if self.was_etcd_ready.load(Ordering::Relaxed) {
