@@ -143,7 +143,7 @@ async fn a_rotation_waits_for_disk_space_before_it_starts_and_while_it_runs() ->
     cluster.cut_power(&[0, 1, 2])?;
     cluster.wait_serving().await?;
     check_value(&client, "k/4999", &value).await?;
-    // The scan of these values takes over a minute. The test above has the short form of this check.
+    // The scan of these values takes about 40 s. The test above has the short form of this check.
     if soak::amount(false, true) {
         check_hashes(&cluster).await?;
     }
