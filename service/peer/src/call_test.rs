@@ -1,11 +1,14 @@
 //! Tests of calls from a pool to a running server.
 
+use std::pin::pin;
 use std::sync::Arc;
+use std::task::{Context, Wake, Waker};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::FutureExt;
 use tokio::net::TcpListener;
+use tokio::sync::mpsc;
 
 use crate::frame::FrameType;
 use crate::test_support::{ECHO, NEVER, PANIC, TIMEOUT, TestNode, WAIT, accept, id, pool, receive};
@@ -318,6 +321,33 @@ async fn a_dialer_of_the_wrong_node_or_cluster_learns_the_actual_one() {
         rejection_of(wrong_cluster),
         HandshakeRejection::WrongCluster { actual: "cluster-a".to_owned() }
     );
+    pool.close().await;
+    node.stop().await;
+}
+
+/// Starts a call at the instant of a wake-up, as a task on another thread may.
+struct CallOnWake {
+    peer: Peer,
+    started: mpsc::UnboundedSender<PendingCall>,
+}
+
+impl Wake for CallOnWake {
+    fn wake(self: Arc<Self>) {
+        self.started.send(start(&self.peer, CallChannel::Append, ECHO, "next")).unwrap();
+    }
+}
+
+#[tokio::test]
+async fn a_call_in_reaction_to_a_broken_connection_gets_a_new_one() {
+    let node = TestNode::start(id(2)).await;
+    let (pool, _) = pool(id(1));
+    let peer = pool.peer(id(2), &node.address.to_string());
+    echo(&peer, CallChannel::Append).await.unwrap();
+    let (started, mut next) = mpsc::unbounded_channel();
+    let mut lost = pin!(start(&peer, CallChannel::Append, PANIC, "").response());
+    let waker = Waker::from(Arc::new(CallOnWake { peer, started }));
+    assert!(lost.as_mut().poll(&mut Context::from_waker(&waker)).is_pending());
+    assert_eq!(next.recv().await.unwrap().response().await.unwrap(), "next");
     pool.close().await;
     node.stop().await;
 }

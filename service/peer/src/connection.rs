@@ -74,14 +74,15 @@ where
         () = options.stop.cancelled() => None,
     };
     let cause = cause.map(Arc::new);
+    // The queue is emptied first, so that a call that reacts to a lost response stays in it for the next connection.
+    while let Ok(request) = requests.try_recv() {
+        request.refuse(cause.as_ref().map_or(NotSent::Closed, |cause| NotSent::Broken(Arc::clone(cause))));
+    }
     let InFlight { waiting, has_responded, .. } = std::mem::take(&mut *lock(&in_flight));
     for (_, call) in waiting {
         let lost = cause.as_ref().map_or(NoResponse::Closed, |cause| NoResponse::Broken(Arc::clone(cause)));
         // The caller may have gone.
         let _ = call.reply.send(Err(CallError::NoResponse(lost)));
-    }
-    while let Ok(request) = requests.try_recv() {
-        request.refuse(cause.as_ref().map_or(NotSent::Closed, |cause| NotSent::Broken(Arc::clone(cause))));
     }
     ConnectionEnd { cause, has_responded }
 }
