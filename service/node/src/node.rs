@@ -306,6 +306,7 @@ impl Node {
         {
             tracing::debug!("peer server had already stopped");
         }
+        self.service.raft.stop_waiting_for_space();
         self.service.raft.flush().await;
         self.service.audit.flush().await;
     }

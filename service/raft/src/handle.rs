@@ -612,11 +612,15 @@ impl Handle {
         }
     }
 
-    /// Makes the state durable, so that the next start replays fewer entries. No write waits for space after this.
+    /// Lets the writes that wait for disk space fail, and all later ones that find none. Only for a node that stops.
+    pub fn stop_waiting_for_space(&self) {
+        self.inner.data.volume().stop_waiting();
+    }
+
+    /// Makes the state durable, so that the next start replays fewer entries.
     pub async fn flush(&self) {
         let state = self.inner.state.current();
         let can_flush = state.maintenance().space_demand().unflushed < self.inner.data.space().free_bytes;
-        self.inner.data.volume().stop_waiting();
         // A failed disk is left untouched, and a full one keeps its reserve for the next start.
         if self.storage_failure().is_some() || !can_flush {
             return;

@@ -12,6 +12,7 @@ use holdfast_peer::{CallChannel, FileSpec, PeerIdentity, PeerMetrics, PeerPool, 
 use holdfast_storage::data_dir::{DataDir, ExpectedIdentity};
 use holdfast_storage::record::FailureKind;
 use holdfast_storage::space::{Fullness, Space};
+use holdfast_storage::volume;
 use openraft::storage::RaftSnapshotBuilder as _;
 use tempfile::TempDir;
 use tokio_util::sync::CancellationToken;
@@ -287,11 +288,27 @@ async fn calls_fail_without_a_panic_after_a_shutdown_that_timed_out() {
     assert!(error.contains("stopped"), "{error}");
 }
 
+/// The node of a new one-node cluster.
+async fn founder(dir: &TempDir) -> Handle {
+    let (_, leader) = follower(dir).await;
+    leader.initialize(Member::default()).await.unwrap();
+    leader
+}
+
 /// Asks `member` for a rebuild, and sends it a snapshot of a new one-node cluster. Returns the snapshot's last index.
 async fn send_rebuild(member: &RaftPeers, before_install: impl Future<Output = ()>) -> Result<u64, String> {
     let dir = TempDir::new().unwrap();
-    let (_peers, leader) = follower(&dir).await;
-    leader.initialize(Member::default()).await.unwrap();
+    let leader = founder(&dir).await;
+    let result = send_rebuild_from(&leader, member, before_install).await;
+    leader.shutdown().await;
+    result
+}
+
+async fn send_rebuild_from(
+    leader: &Handle,
+    member: &RaftPeers,
+    before_install: impl Future<Output = ()>,
+) -> Result<u64, String> {
     let term = leader.watch_status().wait_for(|now| now.leading.is_some()).await.unwrap().term;
     let from = leader.status().node;
     let mut builder = leader.consistency().rebuilds.source.clone().builder().await;
@@ -304,11 +321,11 @@ async fn send_rebuild(member: &RaftPeers, before_install: impl Future<Output = (
 
     member.handle(from, CallChannel::Control, KIND_REBUILD, Bytes::new()).await;
     let target = member.snapshot_begin(from, &header, &files, &CancellationToken::new()).await.unwrap();
-    std::fs::create_dir(&target).unwrap();
-    for file in sent.files() {
+    std::fs::create_dir_all(&target).unwrap();
+    // An earlier transfer of the same snapshot may have left files.
+    for file in sent.files().iter().filter(|file| !target.join(&file.name).exists()) {
         std::fs::copy(sent.file_path(file), target.join(&file.name)).unwrap();
     }
-    leader.shutdown().await;
     before_install.await;
     let response = member.snapshot_finish(from, &header, &target).await;
     decode_response::<SnapshotResponse>(&response).map_err(|error| error.to_string())?;
@@ -321,6 +338,22 @@ async fn a_rebuild_of_a_member_that_receives_no_entries_installs_the_snapshot() 
     let (peers, handle) = follower(&dir).await;
     let last = send_rebuild(&peers, async {}).await.unwrap();
     assert_eq!(handle.applied().index, Some(last));
+    handle.shutdown().await;
+}
+
+#[tokio::test]
+async fn a_rebuilt_member_still_guards_its_writes_against_a_full_disk() {
+    let [dir, leader_dir] = [(); 2].map(|()| TempDir::new().unwrap());
+    let (peers, handle) = follower(&dir).await;
+    let leader = founder(&leader_dir).await;
+    let data = &handle.inner.data;
+    data.volume().manage();
+    // The first snapshot goes to openraft. The second replaces a state that has applied as much.
+    for _ in 0..2 {
+        send_rebuild_from(&leader, &peers, async {}).await.unwrap();
+        assert!(!volume::has_room(data.root(), u64::MAX / 2), "the volume is no longer managed");
+    }
+    leader.shutdown().await;
     handle.shutdown().await;
 }
 
