@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use holdfast_tests::harness::openapi::SampleRequest;
+use holdfast_tests::harness::openapi::{ApiOperation, SampleRequest};
 use holdfast_tests::harness::{Binary, Cluster, Metrics, Node, NodeOptions, Polled, Relay, Scratch, poll};
 use serde_json::{Value, json};
 use tokio::io::AsyncWriteExt as _;
@@ -26,7 +26,22 @@ async fn a_node_without_a_cluster_returns_not_bootstrapped_on_every_route() {
 }
 
 #[tokio::test]
-async fn every_route_distinguishes_an_unknown_outcome_from_no_leader() {
+async fn every_read_distinguishes_an_unknown_outcome_from_no_leader() {
+    check_unknown_outcome_and_no_leader(|route| route.method.eq_ignore_ascii_case("GET")).await;
+}
+
+/// Apart from the reads: lists that wait for the leader hold all scan permits, and some writes need one before they are sent.
+#[tokio::test]
+async fn every_write_distinguishes_an_unknown_outcome_from_no_leader() {
+    check_unknown_outcome_and_no_leader(|route| !route.method.eq_ignore_ascii_case("GET")).await;
+}
+
+async fn check_unknown_outcome_and_no_leader(is_selected: fn(&ApiOperation) -> bool) {
+    let routes_with_error = |code| {
+        let mut routes = routes_with_error(code);
+        routes.retain(|route| is_selected(route));
+        routes
+    };
     // A follower forwards to a paused leader only until its election timeout, so all requests must arrive within that.
     let args = ["--raft-election-ms-min=2000", "--raft-election-ms-max=2100"].map(str::to_owned).to_vec();
     let mut cluster = Cluster::start_with(3, &NodeOptions { args, env: vec![] })
@@ -53,6 +68,8 @@ async fn every_route_distinguishes_an_unknown_outcome_from_no_leader() {
     });
     raised.await.unwrap_or_else(|error| panic!("{error:#}"));
     cluster.node_mut(other).kill().unwrap_or_else(|error| panic!("{error:#}"));
+    // This opens the connection for forwarding, whose handshake a paused leader would not complete.
+    sent(api(&cluster, asked), raw_request("GET", "/v1/namespaces")).await.expect(200);
     // The paused leader accepts forwarded requests and never responds, so their outcome is unknown.
     cluster.node_mut(leader).pause().unwrap_or_else(|error| panic!("{error:#}"));
     all_rejected(api(&cluster, asked), routes_with_error("outcome-unknown"), 504, "outcome-unknown").await;
