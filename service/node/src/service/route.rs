@@ -234,7 +234,7 @@ impl Service {
         tokio::select! {
             biased;
             result = attempt => result,
-            () = self.becomes_isolated() => Err(if effect == Effect::ReadOnly {
+            () = self.becomes_isolated(effect) => Err(if effect == Effect::ReadOnly {
                 ReadError::NoQuorum.into()
             } else {
                 let detail = "the leader lost contact with a quorum during the request";
@@ -245,11 +245,16 @@ impl Service {
 
     /// Resolves when the node becomes isolated. An attempt that starts on an isolated node has found a leader after all, so
     /// it is left alone.
-    async fn becomes_isolated(&self) {
+    async fn becomes_isolated(&self, effect: Effect) {
         if self.drain.is_isolated() {
             std::future::pending::<()>().await;
         }
         self.drain.isolated().await;
+        // A retired cluster still has its leader, which knows the outcome. Only a wait for a lock has to end at once.
+        if self.raft.is_retired() && !matches!(effect, Effect::WaitsUntil(_)) {
+            // Boxed, so that no other request needs memory for the timer.
+            Box::pin(tokio::time::sleep(ATTEMPT_TIMEOUT)).await;
+        }
     }
 
     /// Runs an attempt with another node as the leader, for as long as a response can be expected.
@@ -296,7 +301,7 @@ impl Service {
             // A response that has arrived takes precedence, because every other branch leaves the outcome unknown.
             biased;
             result = attempt => return result,
-            () = self.becomes_isolated() => "this node lost contact with the leader during the request",
+            () = self.becomes_isolated(effect) => "this node lost contact with the leader during the request",
             // The grant would not reach this node's state.
             () = self.raft.stalled(), if until.is_some() => "this node is stalled",
             () = deposed => "the leader changed during the request",

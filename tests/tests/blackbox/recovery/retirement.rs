@@ -1,8 +1,9 @@
 //! A retired cluster promises nothing more, until it is resumed.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use anyhow::{Result, ensure};
+use anyhow::{Result, bail, ensure};
+use futures_util::future::try_join_all;
 use holdfast_api::client::Client;
 use holdfast_api::query::ReadQuery;
 use holdfast_tests::harness::{Cluster, Scratch, Shell};
@@ -29,12 +30,7 @@ async fn a_retired_cluster_serves_only_stale_reads_and_backups_under_any_leader(
 
     let scratch = Scratch::new()?;
     for (index, endpoint) in cluster.endpoints().into_iter().enumerate() {
-        #[expect(
-            clippy::print_stdout,
-            reason = "shown after a failure, whose error has only the last attempt"
-        )]
-        let node = Client::builder([&endpoint]).on_retry(|endpoint, error| println!("{endpoint}: {error}"));
-        let node = impatient(&node.build()?);
+        let node = impatient(&Client::new([&endpoint])?);
         rejected(put(&node, "key", "other").await, "cluster-retired")?;
         rejected(node.keepalive(lock.session()).await, "cluster-retired")?;
         rejected(get(&node, "key", &ReadQuery::default()).await, "cluster-retired")?;
@@ -48,6 +44,33 @@ async fn a_retired_cluster_serves_only_stale_reads_and_backups_under_any_leader(
     run(&shell, &["cluster", "resume", "--cluster-id", &id, "--yes"]).await?;
     check_value(&all, "key", "value").await?;
     all.keepalive(lock.session()).await?;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn writes_in_flight_during_a_retirement_have_a_known_outcome() -> Result<()> {
+    let cluster = Cluster::start(3).await?;
+    let shell = Shell::at(&cluster.endpoints())?;
+    let id = cluster_id(&client(&cluster)?).await?;
+    let write = async |writer: usize| {
+        let url = cluster.nodes()[writer % 3].api_url() + &holdfast_api::path::config_key(NAMESPACE, "key");
+        let mut rejected_since: Option<Instant> = None;
+        // Longer than a node takes to end its waits.
+        while rejected_since.is_none_or(|since| since.elapsed() < Duration::from_millis(500)) {
+            let response = cluster.http().put(&url).body("value").send().await?;
+            if response.status().is_success() {
+                continue;
+            }
+            let problem: serde_json::Value = response.json().await?;
+            if problem["cause"] != "cluster-retired" {
+                bail!("{problem}");
+            }
+            rejected_since.get_or_insert_with(Instant::now);
+        }
+        Ok(())
+    };
+    let retire = ["cluster", "retire", "--cluster-id", &id];
+    tokio::try_join!(try_join_all((0..12).map(write)), run(&shell, &retire))?;
     Ok(())
 }
 
