@@ -8,7 +8,7 @@
 //! can no longer execute: that one was bound to its term, and the rejection is from a later one.
 //!
 //! An isolated node keeps no request: it ends those in flight and does not wait for a leader, so that the client can try
-//! another node.
+//! another node. In a retired cluster, whose nodes count as isolated, it ends only the waits for locks at once.
 
 use std::pin::{Pin, pin};
 use std::sync::atomic::{AtomicU64, Ordering};
