@@ -125,6 +125,15 @@ impl Space {
         }
     }
 
+    /// Keeps room for the compaction of a flushed file of this size. A file that cannot be compacted anyway gets none, because it
+    /// must not hold up the deletes that would shrink it.
+    #[must_use]
+    pub const fn with_step(self, bytes: u64, is_compacting: bool) -> Self {
+        // The spare bytes would be too few: they count the rows twice that a flush is writing.
+        let is_possible = is_compacting || bytes + FLOOR_BYTES <= self.free_bytes + self.reserve_bytes;
+        Self { step_bytes: if is_possible { bytes } else { 0 }, ..self }
+    }
+
     pub(crate) fn log_change(&self, before: Fullness) {
         let state = self.fullness.name();
         let free_mib = self.free_bytes.saturating_add(self.reserve_bytes) >> 20;
@@ -249,6 +258,22 @@ mod tests {
         let shown =
             [180, 179, 80, 79].map(|free| measured(Ample, free, 0)).map(|it| (it.is_tight, it.is_low));
         assert_eq!(shown, [(false, false), (true, false), (true, false), (true, true)]);
+    }
+
+    #[test]
+    fn deletes_leave_room_for_a_file_while_it_is_flushed() {
+        // The flush writes 50 of 110 MiB.
+        for free in [110, 100, 80, 60] {
+            let space = measured(Ample, free, 50).with_step(50 * MIB, false);
+            assert_eq!(space.left_by_deletes(), 58 * MIB, "{free} MiB are free");
+        }
+    }
+
+    #[test]
+    fn deletes_leave_no_room_for_a_file_that_cannot_be_compacted() {
+        let left =
+            |is_compacting| measured(Ample, 40, 0).with_step(50 * MIB, is_compacting).left_by_deletes();
+        assert_eq!([false, true].map(left), [16 * MIB, 58 * MIB]);
     }
 
     #[test]

@@ -62,7 +62,7 @@ pub use history::{
     ReleaseAction, ReleaseCommand, ReleaseRejection, Releases, Retention, RetentionRules, Rollout,
     RolloutAction, RolloutEvent, RolloutEventKind, RolloutProgress, RolloutStep, Trim, Withdrawal,
 };
-pub use key_write::WriteCost;
+pub use key_write::{KEY_ROWS_MAX, WriteCost};
 pub use keys::note::ChangeNote;
 pub use keys::prefix::{BatchLimit, BatchOutcome, BatchValue, RollbackPrefix, WriteBatch};
 pub use keys::schema::{Schema, SchemaRevisions, SetSchema, WrittenValue};

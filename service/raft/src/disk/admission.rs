@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use holdfast_core::SessionId;
 use holdfast_core::domain::{
-    Command, EtcdCommand, Fault, HistoryCommand, LockCommand, Proposal, ReleaseAction, SessionRef, TxnOp,
-    View,
+    Command, EtcdCommand, Fault, HistoryCommand, KEY_ROWS_MAX, LockCommand, Proposal, ReleaseAction,
+    SessionRef, TxnOp, View,
 };
 use holdfast_core::limits::WRITTEN_BYTES_MAX;
 use holdfast_storage::space::{EXHAUSTED_BYTES, Fullness};
@@ -22,8 +22,8 @@ use crate::{Handle, ProposeError, StateReader};
 
 /// A value is in the log, in a flushed file, and in the output of that file's compaction.
 pub(super) const VALUE_COPIES: u64 = 3;
-/// A key is in the log and in up to five rows, each of them twice during a compaction. So is anything else in an entry.
-const KEY_COPIES: u64 = 11;
+/// A key is in the log and in its rows, each of them twice during a compaction. So is anything else in an entry.
+const KEY_COPIES: u64 = 1 + 2 * KEY_ROWS_MAX;
 /// A follower accepts this much before the blank entry of a new leader, however full it is.
 const TAKEOVER_BYTES_MAX: usize = 64 << 10;
 /// Records leave this much room for deletes, which can free space.

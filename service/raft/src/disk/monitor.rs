@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use holdfast_storage::space::Space;
-use holdfast_storage::volume::FLOOR_BYTES;
 use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -68,7 +67,7 @@ impl Handle {
         // In this order, so that what lands during the measurement counts twice rather than not at all.
         let settled = self.inner.disks.ledger.lock().settled;
         let demand = state.maintenance().space_demand();
-        let mut space = match data.volume().replenish(before.wanted_reserve_bytes) {
+        let space = match data.volume().replenish(before.wanted_reserve_bytes) {
             Ok(usage) => {
                 before.next(usage, demand.unflushed, demand.files + demand.unflushed + self.log_bytes())
             }
@@ -78,9 +77,7 @@ impl Handle {
             }
         };
         let step = if space.is_tight { state.largest_flushed_file().max(demand.unflushed) } else { 0 };
-        // A file that cannot be compacted anyway must not hold up the deletes that would shrink it.
-        let is_possible = step + FLOOR_BYTES <= space.spare_bytes || state.is_compacting_in_steps();
-        space.step_bytes = if is_possible { step } else { 0 };
+        let space = space.with_step(step, state.is_compacting_in_steps());
         data.report_space(space);
         let quorum = self.quorum_limits();
         let mut ledger = self.inner.disks.ledger.lock();

@@ -20,6 +20,8 @@ use crate::Handle;
 const KEPT_LOG_BYTES: u64 = 1 << 20;
 /// This many flushed files are compacted even if no space is needed, because each read looks into all of them.
 const UNCOMPACTED_FILES_MAX: usize = 4;
+/// So is a single one of this part of the spare bytes. Writes leave room for it, so they could stop before further files exist.
+const LARGE_STEP_SHARE: u64 = 4;
 /// After a compaction that frees nothing, the pause is this many times as long as it took.
 const FUTILE_PAUSES: u32 = 4;
 const PAUSE_MIN: Duration = Duration::from_secs(1);
@@ -170,7 +172,8 @@ impl Handle {
         let before = maintenance.space_demand();
         maintenance.set_compactions(policy(&space, before));
         maintenance.check_background();
-        if !space.is_tight || state.uncompacted_files() < if space.is_low { 1 } else { UNCOMPACTED_FILES_MAX }
+        let needs_space = space.is_low || space.spare_bytes / LARGE_STEP_SHARE < space.step_bytes;
+        if !space.is_tight || state.uncompacted_files() < if needs_space { 1 } else { UNCOMPACTED_FILES_MAX }
         {
             return Duration::ZERO;
         }

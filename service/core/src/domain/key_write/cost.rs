@@ -15,6 +15,8 @@ use crate::domain::{HistoryCommand, LockCommand, NewRelease, ReleaseAction, Rele
 use crate::limits::{LEASE_LONG_KEY_BYTES, LEASE_LONG_KEYS_BYTES_MAX, SESSION_OWNED_MAX};
 use crate::{ConfigKey, NamespaceName, SessionId};
 
+/// The most rows that contain a key when it is put or deleted, including deleted rows. The end of an ephemeral znode has that many.
+pub const KEY_ROWS_MAX: u64 = 7;
 /// Reading this many bytes costs as much as writing one.
 const READ_BYTES_PER_WRITTEN: u64 = 16;
 /// The bytes that reading a row counts for, besides its key.

@@ -10,7 +10,7 @@ mod execute;
 
 use bytes::Bytes;
 
-pub use self::cost::WriteCost;
+pub use self::cost::{KEY_ROWS_MAX, WriteCost};
 use crate::domain::etcd::CONTENT_TYPE;
 use crate::domain::keys::config::{ConfigHead, NewValue};
 use crate::domain::keys::prefix::{PlanError, split_fault};

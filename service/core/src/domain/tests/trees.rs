@@ -1,11 +1,12 @@
 //! The rules of ZooKeeper trees that a comparison with ZooKeeper cannot show, and their bytes, pinned in `trees.txt`.
 
 use super::golden_level_4::assert_pinned;
-use super::{CheckedStore, default_ns, put, rev};
+use super::{CheckedStore, default_ns, leader, put, rev};
 use crate::access::Actor;
 use crate::domain::{
-    Command, ImportStep, ImportedZnode, Level, Rejection, SessionCredential, SetSchema, Success, Table,
-    TreeAction, TreeCommand, TreeRejection, ZnodeAccess, ZnodeOp, ZnodeRead, ZnodeView,
+    Command, ImportStep, ImportedZnode, KEY_ROWS_MAX, LEVEL, Level, Proposal, Rejection, SessionCredential,
+    SetSchema, Success, Table, TreeAction, TreeCommand, TreeRejection, ZnodeAccess, ZnodeOp, ZnodeRead,
+    ZnodeView,
 };
 use crate::znode::{Acl, Code, Identity, Stat, flags};
 use crate::{LogTime, SessionId};
@@ -188,4 +189,28 @@ fn only_a_request_that_level_4_could_not_take_needs_level_5() {
         write([ZnodeOp::SetData { path: "/".to_owned(), data: Some(vec![0; bytes].into()), version: -1 }])
     };
     assert_eq!([4_000_000, 4 << 20].map(|bytes| set(bytes).level()), [Level::HISTORY, Level::HOLDS]);
+}
+
+/// A full disk admits a command by this number.
+#[test]
+fn an_ephemeral_znode_changes_a_known_number_of_rows_with_its_name() {
+    let name = "n".repeat(1_000);
+    let has_name = |bytes: &[u8]| bytes.windows(name.len()).any(|window| window == name.as_bytes());
+    let mut counts = Vec::new();
+    for level in [Level::HISTORY, LEVEL] {
+        let mut store = connected();
+        let end = Command::EndSession { id: SessionId::zookeeper(3) };
+        for command in [write([create(&format!("/{name}"), flags::EPHEMERAL)]), end] {
+            let proposal = Proposal { level, ..store.proposal(command, None) };
+            let mut batch = store.machine.batch(&store.tables);
+            batch.apply(leader(), &proposal).unwrap().outcome.unwrap();
+            let changes = batch.finish();
+            let rows = changes
+                .iter()
+                .filter(|((_, key), value)| has_name(key) || value.as_deref().is_some_and(has_name));
+            counts.push(rows.count() as u64);
+            store.tables.write(changes);
+        }
+    }
+    assert_eq!(counts.iter().max(), Some(&KEY_ROWS_MAX), "{counts:?}");
 }
