@@ -4,6 +4,7 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use holdfast_crds::HoldfastCluster;
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
@@ -33,6 +34,8 @@ pub(crate) struct OperatorKiller<'a> {
     rng: StdRng,
     /// The steps after which an operator was killed, in order.
     killed_after: Vec<String>,
+    /// The intents that the killed operators left behind.
+    unfinished: Vec<String>,
     last_kill: Option<Timestamp>,
 }
 
@@ -48,7 +51,15 @@ impl<'a> OperatorKiller<'a> {
     pub(crate) fn new(release: &'a HelmRelease, nodes: Option<&'a NodeControl>) -> Result<Self> {
         let steps = StepWatch::follow(&release.kube)?;
         let rng = StdRng::seed_from_u64(seed()?);
-        Ok(Self { release, nodes, steps, rng, killed_after: Vec::new(), last_kill: None })
+        Ok(Self {
+            release,
+            nodes,
+            steps,
+            rng,
+            killed_after: Vec::new(),
+            unfinished: Vec::new(),
+            last_kill: None,
+        })
     }
 
     /// Kills operators until `work` completes.
@@ -68,14 +79,19 @@ impl<'a> OperatorKiller<'a> {
         &self.killed_after
     }
 
+    /// Whether an operator was killed after this kind of step, or during it. A step has no event if the kill came just before that.
+    pub(crate) fn has_interrupted(&self, step: &str) -> bool {
+        self.killed_after.iter().chain(&self.unfinished).any(|interrupted| interrupted == step)
+    }
+
     /// The kinds of steps after which none was killed yet.
     pub(crate) fn missing(&self) -> Vec<&'static str> {
         STEPS.into_iter().filter(|step| !self.killed_after.iter().any(|after| after == step)).collect()
     }
 
     async fn kill_repeatedly(&mut self) -> Result<Infallible> {
+        let mut victim = self.victim().await?;
         loop {
-            let victim = self.victim().await?;
             let step = self.next_fatal_step().await?;
             tokio::time::sleep(Duration::from_millis(self.rng.random_range(0..=KILL_DELAY_MS_MAX))).await;
             if let Some(pod_processes) = &victim.pod_processes {
@@ -87,7 +103,13 @@ impl<'a> OperatorKiller<'a> {
             // The kubelet would restart the container with a growing backoff; a new pod starts at once.
             kube.kubectl(&["delete", "pod", &victim.pod, "--grace-period=0", "--force", "--wait=false"])
                 .await?;
-            if !self.rng.random_bool(KEEP_LEASE_PROBABILITY) {
+            let clusters: Vec<HoldfastCluster> = kube.list("holdfastclusters", "").await?;
+            self.unfinished
+                .extend(clusters.into_iter().filter_map(|cluster| Some(cluster.status?.intent?.step)));
+            // The old Lease holds the next operator back until it is known, or its first steps would pass without a kill.
+            victim = self.victim().await?;
+            // One that was not killed has released the Lease.
+            if !self.rng.random_bool(KEEP_LEASE_PROBABILITY) && victim.pod_processes.is_some() {
                 kube.kubectl(&["delete", "leases", "--all"]).await?;
             }
         }

@@ -55,8 +55,9 @@ pub(crate) async fn killed_during(
     let mut killer = OperatorKiller::new(release, nodes)?;
     killer.during(work).await?;
     suite.report(&format!("the operator was killed after {:?}", killer.killed_after()));
-    let is_interrupted = |step: &&str| killer.killed_after().iter().any(|after| after == step);
-    ensure!(RECOVERY_STEPS.iter().all(is_interrupted), "a step was not interrupted");
+    for step in RECOVERY_STEPS {
+        ensure!(killer.has_interrupted(step), "the step {step} was not interrupted");
+    }
     Ok(())
 }
 

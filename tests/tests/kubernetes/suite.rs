@@ -1,4 +1,4 @@
-//! Runs the steps of a suite, reports their times, and dumps the namespace after a failure.
+//! Runs the steps of a suite, reports their times, and dumps its namespaces after a failure.
 
 use std::cell::{Cell, RefCell};
 use std::io::Write as _;
@@ -95,7 +95,7 @@ impl Suite {
         })
     }
 
-    /// Runs the suite if it is wanted. After a failure, prints the error and a dump of the namespace, and returns the suite's name.
+    /// Runs the suite if it is wanted. After a failure, prints the error and a dump of its namespaces, and returns the suite's name.
     pub(crate) fn run_if<'a>(
         &'a self,
         is_wanted: bool,
@@ -125,7 +125,8 @@ impl Suite {
 
     async fn dump(&self) -> Result<String> {
         let script = repository("tests/kube/dump");
-        let namespaces = [self.kube.namespace(), crate::tour::SYSTEM];
+        let own = crate::NAMESPACES.into_iter().filter(|name| name.starts_with(self.kube.namespace()));
+        let namespaces = Vec::from_iter(own.chain([crate::tour::SYSTEM]));
         run(script.to_str().context("the script has a path in UTF-8")?, &namespaces, "").await?.text()
     }
 }
