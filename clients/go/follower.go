@@ -259,9 +259,34 @@ func (f *follower) followReleases(ctx context.Context, prefixes []string) error 
 }
 
 func (f *follower) followKeys(ctx context.Context, prefixes []string) error {
+	var mutex sync.Mutex
+	var revision uint64
 	items := map[string]itemJSON{}
+	// A merge costs as much as the whole config, so the revisions that arrive during one share the next.
+	changed := make(chan struct{}, 1)
+	merged := make(chan struct{})
+	go func() {
+		defer close(merged)
+		for range changed {
+			mutex.Lock()
+			received := layers{Revision: revision, Prefixes: prefixes, Items: slices.Collect(maps.Values(items))}
+			select {
+			case <-changed: // its revision is included
+			default:
+			}
+			mutex.Unlock()
+			f.deliver(received)
+		}
+	}()
+	defer func() {
+		close(changed)
+		<-merged
+	}()
 	w := watch{Client: f.Client, WatchOptions: WatchOptions{InitialState: true}, path: f.path("watch"), parameter: "prefix", subjects: prefixes}
 	return w.run(ctx, func(event Event) bool {
+		mutex.Lock()
+		defer mutex.Unlock()
+		revision = event.Revision
 		for _, item := range event.Items {
 			items[item.Key] = itemJSON{item, valueJSON{Binary: item.Value}}
 		}
@@ -270,7 +295,7 @@ func (f *follower) followKeys(ctx context.Context, prefixes []string) error {
 				items[change.Key] = itemJSON{change.Item, valueJSON{Binary: change.Value}}
 			}
 		}
-		f.deliver(layers{Revision: event.Revision, Prefixes: prefixes, Items: slices.Collect(maps.Values(items))})
+		replace(changed, struct{}{})
 		return true
 	})
 }

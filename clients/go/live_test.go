@@ -95,3 +95,34 @@ func TestADeferredCloseKnowsOfAPanic(t *testing.T) {
 	}()
 	panic("crash")
 }
+
+func TestABacklogOfEditsIsMergedInFewSteps(t *testing.T) {
+	items := make([]string, 5000)
+	for n := range items {
+		items[n] = `{"key":"old/` + strconv.Itoa(n) + `","value":"v"}`
+	}
+	stream := sse("state", "a-1", `{"revision":1,"items":[`+strings.Join(items, ",")+`]}`)
+	for revision := 2; revision <= 300; revision++ {
+		stream += putEvent("a", revision)
+	}
+	client := mockClient(t, func(w http.ResponseWriter, r *http.Request) {
+		if r.Method == http.MethodGet {
+			w.Header().Set("Content-Type", "text/event-stream")
+			if r.Header.Get("Last-Event-ID") == "" {
+				body(stream)(w, r)
+			}
+		}
+	})
+	last := make(chan int, 1)
+	live := must(client.Live(testContext(t), []string{""}, LiveOptions{OnChange: func(config *Snapshot) error {
+		if config.Revision == 300 {
+			last <- len(config.Items)
+		}
+		return nil
+	}}))
+	wantText(t, <-last, "5001")
+	// Each merge and each callback changes the report once.
+	if changes := live.follower.update(false, func(*report) {}).Sequence; changes > 250 {
+		t.Fatalf("299 edits changed the report %d times", changes)
+	}
+}

@@ -249,28 +249,34 @@ class ClaimHolder(Holder):
 
         A node that holds a waiting request is as silent as a frozen one, so this reads the claim on another connection.
         """
-        interval = OVERDUE
-        while True:
+        interval: float | None = OVERDUE
+        while interval:
             await asyncio.sleep(interval)
-            try:
-                reply = await self.transport.send(Call("GET", self._path, hedge=HEDGE_DELAY))
-                with decoding():
-                    view = reply.json()
-                    if view["state"] != "queued" or _clock.now() > self._wait_ends_at + OVERDUE:
-                        return
-                    interval, session = OVERDUE * (1 + view.get("position", 0) // 100), view["session"]
-            except HoldfastError as error:
-                if has_code(error, "claim-not-found"):
-                    return
-                # A rejected check does not end the wait, but it shows that the cluster is there.
-                if not has_code(error, "unauthenticated", "forbidden") or _clock.now() > self._wait_ends_at:
-                    continue
-                session = None
-            call.expires_at = _clock.now() + interval + self.transport.settings.deadline
-            if session and not self.session:
-                # The node that holds the request may no longer be able to renew the claim's own session.
-                with suppress(HoldfastError):
-                    await keepalive(self.transport, session, self._ttl)
+            async with self.transport.pool.check_turn:
+                interval = await self._check_wait(call, interval)
+
+    async def _check_wait(self, call: Call, interval: float) -> float | None:
+        """Returns the time until the next check, or None if the response is overdue."""
+        try:
+            reply = await self.transport.send(Call("GET", self._path, hedge=HEDGE_DELAY))
+            with decoding():
+                view = reply.json()
+                if view["state"] != "queued" or _clock.now() > self._wait_ends_at + OVERDUE:
+                    return None
+                interval, session = OVERDUE * (1 + view.get("position", 0) // 100), view["session"]
+        except HoldfastError as error:
+            if has_code(error, "claim-not-found"):
+                return None
+            # A rejected check does not end the wait, but it shows that the cluster is there.
+            if not has_code(error, "unauthenticated", "forbidden") or _clock.now() > self._wait_ends_at:
+                return interval
+            session = None
+        call.expires_at = _clock.now() + interval + self.transport.settings.deadline
+        if session and not self.session:
+            # The node that holds the request may no longer be able to renew the claim's own session.
+            with suppress(HoldfastError):
+                await keepalive(self.transport, session, self._ttl)
+        return interval
 
     def _finish(self) -> None:
         super()._finish()

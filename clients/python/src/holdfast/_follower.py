@@ -4,7 +4,7 @@ import asyncio
 import os
 import secrets
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import aclosing, suppress
+from contextlib import aclosing, closing, suppress
 from pathlib import Path
 from typing import Any, TypedDict
 
@@ -12,6 +12,7 @@ from . import _snapshot
 from ._compat import timeout
 from ._errors import ClosedError, ConfigError, HoldfastError, ProblemError, decoding
 from ._health import Probation
+from ._keys import Keys
 from ._pool import cancel
 from ._settings import client_name
 from ._snapshot import ConfigSnapshot
@@ -273,17 +274,16 @@ class Follower:
                     self._arrived.set()
 
     async def _follow_keys(self) -> None:
-        items: dict[str, Item | None] = {}
         subject = {"prefix": self._prefixes if all(self._prefixes) else []}
         stream = Stream(self._transport, self._transport.path("watch"), subject, {"initial": "state"})
         async with aclosing(config_events(stream)) as source:
-            async for _, events in source:
-                for event in events:
-                    items = {key: it for key, it in items.items() if it} | {it.key: it.item for it in event.changes}
-                    self._deliver(ConfigSnapshot(self._prefixes, event.revision, filter(None, items.values()), None))
-                    if not self._wants_config():
-                        return
-                    await asyncio.sleep(0)  # A backlog must not delay keepalives.
+            with closing(Keys(self._prefixes, self._deliver)) as keys:
+                async for _, events in source:
+                    for event in events:
+                        keys.apply(event)
+                        if not self._wants_config():
+                            return
+                        await asyncio.sleep(0)  # A backlog must not delay keepalives.
 
     async def _report_keys(self) -> None:
         """The keys arrive whether or not the reports do, as on a cluster of an earlier version."""

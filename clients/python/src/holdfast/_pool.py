@@ -21,6 +21,8 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 _IDLE_MAX = 128
+_STARTS_MAX = 4
+_CHECKS_MAX = 4
 _LIMITS = httpx.Limits(max_connections=1, keepalive_expiry=30)
 
 
@@ -30,6 +32,8 @@ class Pool:
     def __init__(self, *, is_closed: bool) -> None:
         self.is_closed = is_closed
         self.hedge_turn = asyncio.Lock()
+        self.check_turn = asyncio.Semaphore(_CHECKS_MAX)
+        """Bounds the checks of waiting claims, which would otherwise leave no CPU time for the handoffs."""
         self.held: set[Want] = set()
         self.holders: set[Holder] = set()
         """The sessions, and the claims with a session of their own."""
@@ -39,6 +43,7 @@ class Pool:
         self.renewer: Renewer | None = None
         self.on_close: dict[object, Callable[[], Awaitable[None]]] = {}
         """Ends the live configs."""
+        self._starts: defaultdict[str, asyncio.Semaphore] = defaultdict(lambda: asyncio.Semaphore(_STARTS_MAX))
         self._idle: defaultdict[str, list[httpx.AsyncHTTPTransport]] = defaultdict(list)
         self._open: set[httpx.AsyncHTTPTransport] = set()
         self._context: ssl.SSLContext | None = None
@@ -51,6 +56,15 @@ class Pool:
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
         return task
+
+    async def start_turn(self, method: str) -> None:
+        """Lets a few requests start in each turn of the event loop.
+
+        A renewal needs dozens of turns, and each would take seconds if it had a step of thousands of requests.
+        Each method has its own queue, so that a release does not wait behind a burst of acquires.
+        """
+        async with self._starts[method]:
+            await asyncio.sleep(0)
 
     def take(self, endpoint: str, context: ssl.SSLContext) -> httpx.AsyncHTTPTransport:
         if context is not self._context:

@@ -81,6 +81,7 @@ class _Attempts:
             self.started_at + (call.deadline or self.transport.settings.deadline) + min(call.wait, OVERDUE)
         )
         try:
+            await self._wait_for_turn()
             while (left := call.expires_at - _clock.now()) > 0 and not self.pool.is_closed:
                 if not self.in_flight or (self.hedge_due and self.hedge_due.done()):
                     self._start()
@@ -96,6 +97,7 @@ class _Attempts:
                     if (resume_at := _clock.now() + self._pause()) >= call.expires_at:
                         break
                     await _clock.sleep_until(resume_at)
+                    await self._wait_for_turn()
             if self.pool.is_closed:
                 raise ClosedError("the client is closed")
             for endpoint in self.in_flight.values():
@@ -107,6 +109,10 @@ class _Attempts:
             for task in self.in_flight:
                 task.cancel()
                 task.add_done_callback(self._discard)
+
+    async def _wait_for_turn(self) -> None:
+        if not self.call.is_persistent:
+            await self.pool.start_turn(self.call.method)
 
     def _start(self) -> None:
         if callable(self.call.hedge) and len(self.in_flight) % 2:

@@ -1,0 +1,71 @@
+"""A burst of calls, waits or edits leaves the event loop time to renew sessions."""
+
+import asyncio
+
+from fake import FREEZE, events, script
+from nodes import eventually
+from test_streams import change, item
+
+import holdfast
+from holdfast import _snapshot, _transport
+
+
+def test_a_burst_of_calls_starts_a_few_in_each_turn_of_the_loop(node, monkeypatch):
+    real, started = _transport.attempt, []
+    monkeypatch.setattr(_transport, "attempt", lambda *args: started.append(1) or real(*args))
+
+    async def burst():
+        async with holdfast.AsyncClient(node) as client:
+            calls = asyncio.gather(*[client.put(f"burst/{n}", "v") for n in range(100)])
+            per_turn = []
+            while not calls.done():
+                await asyncio.sleep(0)
+                per_turn.append(len(started))
+                started.clear()
+            assert len(set(await calls)) == 100
+            assert max(per_turn) <= 5
+
+    asyncio.run(burst())
+
+
+def test_a_release_does_not_wait_behind_a_burst(node, name):
+    async def burst():
+        async with holdfast.AsyncClient(node) as client:
+            lock = await client.lock(name).acquire()
+            calls = [asyncio.create_task(client.put(f"{name}/{n}", "v")) for n in range(400)]
+            await asyncio.sleep(0)
+            await lock.release()
+            assert sum(call.done() for call in calls) < 200
+            await asyncio.gather(*calls)
+
+    asyncio.run(burst())
+
+
+def test_many_waits_read_their_claims_in_turn(fake):
+    server = fake(lambda request: (204, b"") if request.method == "DELETE" else FREEZE)
+
+    def reads():
+        return [request.path for request in server.requests if request.method == "GET"]
+
+    async def wait():
+        async with holdfast.AsyncClient(server.url) as client:
+            waits = asyncio.gather(*[client.lock(f"job/{n}").acquire() for n in range(20)], return_exceptions=True)
+            # Hedges follow at intervals, so by this many every read that may start has started.
+            await asyncio.to_thread(eventually, lambda: len(reads()) >= 30)
+            assert len(set(reads())) == 4
+        await waits
+
+    asyncio.run(wait())
+
+
+def test_a_backlog_of_edits_is_merged_in_few_steps(fake, connect, monkeypatch):
+    real, merged = _snapshot.ConfigSnapshot.__init__, []
+    monkeypatch.setattr(_snapshot.ConfigSnapshot, "__init__", lambda *args: merged.append(1) or real(*args))
+    state = "state", "a-1", {"revision": 1, "items": [item(f"old/{n}") for n in range(3000)]}
+    stream = events(state, *map(change, range(2, 301)), ("change", "a-301", change(2, "delete")[2] | {"revision": 301}))
+    watches = script(stream, FREEZE)
+    server = fake(lambda request: watches(request) if request.method == "GET" else (200, {}))
+    with connect(server.url).config("") as config:
+        eventually(lambda: config.current.revision == 301)
+        assert (len(config.current), "k2" in config, "k300" in config) == (3298, False, True)
+    assert len(merged) < 50
