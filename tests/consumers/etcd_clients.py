@@ -5,6 +5,7 @@ import sys
 
 import aetcd
 import etcd3gw
+import grpc
 
 
 async def over_grpc(host, port):
@@ -54,5 +55,13 @@ def over_json(host, port):
     assert other.acquire()
 
 
+def with_several_addresses(host, port):
+    """gRPC sends the whole list as the authority."""
+    with grpc.insecure_channel(f"ipv4:{host}:{port},{host}:{port}") as channel:
+        for _ in range(2):
+            assert channel.unary_unary("/etcdserverpb.Maintenance/Status")(b"", timeout=60)
+
+
+with_several_addresses(sys.argv[1], int(sys.argv[2]))
 asyncio.run(asyncio.wait_for(over_grpc(sys.argv[1], int(sys.argv[2])), 60))
 over_json(sys.argv[1], int(sys.argv[2]))

@@ -1,4 +1,5 @@
-//! Repairs the `:authority` of etcd's Go client 3.5.0, which is `#initially=[…]`. The HTTP/2 library would reset each call.
+//! Repairs an invalid `:authority`, for which the HTTP/2 library would reset each call. etcd's Go client 3.5.0 sends
+//! `#initially=[…]`. gRPC's C core, which Python uses, sends all addresses of its target, with commas and never compressed.
 //!
 //! The value is overwritten in place as it is read, with a valid one that decodes to no more characters. HPACK's table on
 //! this side then keeps every entry that the client can refer to, under the same index. A connection whose first call
@@ -36,6 +37,8 @@ struct Fields {
     is_huffman: bool,
     /// Whether all of the field so far is as in the invalid authority.
     matches: bool,
+    /// Whether the rest of an uncompressed value is overwritten.
+    is_past_valid: bool,
     has_repaired: bool,
 }
 
@@ -54,6 +57,7 @@ impl Fields {
             self.is_huffman = *byte >= 0x80;
             self.length = usize::from(*byte & 0x7f);
             self.position = 0;
+            self.is_past_valid = false;
             self.integer = (self.length == 0x7f).then_some((0, true));
             self.matches &= self.strings == 1 || usize::from(*byte) == NAME.len();
         } else {
@@ -80,7 +84,10 @@ impl Fields {
             (_, true, 0) => (*byte == 0xff, 0xff),
             (_, true, 1) => (*byte >> 4 == 0xa, 0x60),
             (_, true, _) => (true, 0xfc),
-            (_, false, at) => (at > 0 || *byte == b'#', b'X'),
+            (_, false, at) => {
+                self.is_past_valid |= *byte == b',' || (at == 0 && *byte == b'#');
+                (true, if self.is_past_valid { b'X' } else { *byte })
+            }
         };
         self.matches &= matches;
         if self.matches {
@@ -143,10 +150,12 @@ mod tests {
             .concat()
         };
         for size in 1..20 {
-            let mut bytes = connection(b"#a[", b"\xff\xa1\xff");
-            let mut frames = Frames::default();
-            assert!(bytes.chunks_mut(size).all(|part| frames.read(part)));
-            assert_eq!(bytes, connection(b"XXX", b"\xff\x60\xfc"));
+            for (sent, repaired) in [(b"#a[", b"XXX"), (b"a,:", b"aXX")] {
+                let mut bytes = connection(sent, b"\xff\xa1\xff");
+                let mut frames = Frames::default();
+                assert!(bytes.chunks_mut(size).all(|part| frames.read(part)));
+                assert_eq!(bytes, connection(repaired, b"\xff\x60\xfc"));
+            }
         }
         let mut valid = connection(b"a:1", b"\xff\xd8\xff");
         assert!(!Frames::default().read(&mut valid));
