@@ -273,7 +273,7 @@ fn requires_tls(problem: &Problem) -> bool {
 }
 
 /// Returns the cause of a problem. Nodes of earlier releases have it only in their text.
-fn cause(problem: &Problem) -> Option<&str> {
+pub(crate) fn cause(problem: &Problem) -> Option<&str> {
     const EARLIER: [(ErrorCode, &str, &str); 5] = [
         (ErrorCode::NamespaceNotEmpty, "ZooKeeper", "tree-write-refused"),
         (ErrorCode::KeyNotFound, "no schema is", "schema-not-found"),

@@ -102,7 +102,10 @@ pub(crate) async fn resume(cluster: &ClusterClient, args: &ResumeArgs, format: F
         return Err(cluster.refused(ExitReason::Usage, WHAT, &why, "check --cluster-id and --endpoint"));
     }
     let state = health.operating.unwrap_or_default();
-    let change = if state.retired {
+    // The status is that of one node, which may lag behind a retirement.
+    let is_retired =
+        state.retired || is_retired(cluster).await.map_err(|error| cluster.failed(WHAT, &error))?;
+    let change = if is_retired {
         if !args.yes {
             confirm_no_successor(cluster, &cluster_id).await?;
         }
@@ -110,9 +113,6 @@ pub(crate) async fn resume(cluster: &ClusterClient, args: &ResumeArgs, format: F
     } else if state.quiet_remaining_ms > 0 {
         OperatingChange::EndQuietPeriod
     } else {
-        // Without this read, a node that lags behind a retirement would report success.
-        let read = cluster.client().get_namespace("default", &Default::default()).await;
-        read.map_err(|error| cluster.failed(WHAT, &error))?;
         return output::result(format, &state, |_| {
             output::line("the cluster is active; nothing was changed")
         });
@@ -122,6 +122,23 @@ pub(crate) async fn resume(cluster: &ClusterClient, args: &ResumeArgs, format: F
     output::result(format, &resumed, |resumed| {
         output::line(&describe(*resumed).unwrap_or_else(|| "the cluster is active".to_owned()))
     })
+}
+
+/// Asks the leader, with a linearizable read. A client retries the rejection until its deadline, so each read gets a short one.
+async fn is_retired(cluster: &ClusterClient) -> Result<bool, ClientError> {
+    let deadline = cluster.client().deadline();
+    let give_up = Instant::now() + deadline;
+    let mut patience = RETRY_PERIOD;
+    loop {
+        let client = cluster.client().with_deadline(patience.min(deadline));
+        match client.get_namespace("default", &Default::default()).await {
+            Err(ClientError::Problem(problem)) if failure::cause(&problem) == Some("cluster-retired") => {
+                return Ok(true);
+            }
+            Err(error) if may_pass(&error) && Instant::now() + patience < give_up => patience *= 2,
+            read => return read.map(|_| false),
+        }
+    }
 }
 
 async fn confirm_no_successor(cluster: &ClusterClient, cluster_id: &str) -> Result<(), Fatal> {

@@ -59,6 +59,16 @@ impl Call {
 
     /// Resolves when a stream or a wait must end.
     pub(crate) async fn interrupted(&self) -> Status {
+        tokio::select! {
+            biased;
+            // Clients resume at another endpoint after this status, but give up a watch after `NO_LEADER`.
+            () = self.service().drain().retired() => Status::STOPPED,
+            status = self.copy_interrupted() => status,
+        }
+    }
+
+    /// Resolves when a snapshot must end. A retired cluster still serves those.
+    pub(crate) async fn copy_interrupted(&self) -> Status {
         let drain = self.service().drain();
         tokio::select! {
             biased;
@@ -95,9 +105,18 @@ impl Call {
         results: impl Stream<Item = Result<Vec<M>>> + Send + 'static,
     ) -> Reply {
         let call = Arc::clone(&self);
+        self.stream_until(async move { call.interrupted().await }, results)
+    }
+
+    /// Like [`Self::stream`], with another cause of interruption.
+    pub(crate) fn stream_until<M: Encode>(
+        self: Arc<Self>,
+        interrupted: impl Future<Output = Status> + Send + 'static,
+        results: impl Stream<Item = Result<Vec<M>>> + Send + 'static,
+    ) -> Reply {
         let format = self.format;
         let window = Arc::new(StreamWindow::new());
-        let interrupted = Box::pin(async move { call.interrupted().await });
+        let interrupted = Box::pin(interrupted);
         let results = stream::unfold(Box::pin(results).take_until(interrupted), |mut results| async move {
             Some((results.next().await.or_else(|| results.take_result().map(Err))?, results))
         });

@@ -97,12 +97,17 @@ pub(crate) fn snapshot(call: Arc<Call>, _: Bytes) -> BoxFuture<'static, Result<R
             .await?
             .etcd_snapshot(call.api.namespace.clone())
             .await?;
-        Ok(call.stream(snapshot.parts.map(|part| match part {
-            Ok((blob, remaining_bytes)) => Ok(vec![SnapshotResponse { remaining_bytes, blob }]),
-            Err(error) => {
-                Err(Status::new(Code::Internal, format_args!("the snapshot is incomplete: {error}")))
-            }
-        })))
+        let copying = Arc::clone(&call);
+        let interrupted = async move { copying.copy_interrupted().await };
+        Ok(call.stream_until(
+            interrupted,
+            snapshot.parts.map(|part| match part {
+                Ok((blob, remaining_bytes)) => Ok(vec![SnapshotResponse { remaining_bytes, blob }]),
+                Err(error) => {
+                    Err(Status::new(Code::Internal, format_args!("the snapshot is incomplete: {error}")))
+                }
+            }),
+        ))
     })
 }
 

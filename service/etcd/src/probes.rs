@@ -27,6 +27,7 @@ pub(crate) fn http(service: &Service, uri: &Uri) -> Option<Response> {
         service
             .unready_reasons()
             .pop()
+            .or_else(|| service.drain().is_retired().then(|| "the cluster is retired".to_owned()))
             .or_else(|| (!service.is_etcd_ready()).then(|| "the etcd API is not available yet".to_owned()))
             .or_else(|| service.agreement(holdfast_node::service::Api::Etcd)?.err())
     };

@@ -119,12 +119,14 @@ impl Node {
         let drain = drain.with_withdrawal(handle.watch_withdrawn()).with_removal(handle.watch_removed());
         let (isolation, isolated) = watch::channel(false);
         let (stalls, stalled) = watch::channel(false);
-        let drain = drain.with_isolation(isolated).with_stalls(stalled);
+        let (retirement, retired) = watch::channel(false);
+        let drain = drain.with_isolation(isolated).with_stalls(stalled).with_retirement(retired);
         loops.spawn(crate::ready::detect_isolation(
             handle.clone(),
             config.raft.election_ms_max,
             isolation,
             stalls,
+            retirement,
         ));
         let leases = Leases::default();
         let waits = Waits::default();

@@ -21,7 +21,7 @@ pub(crate) const fn silence_max(election_ms_max: u64) -> Duration {
 /// The interval at which a node checks whether it is isolated.
 const ISOLATION_CHECK_PERIOD: Duration = Duration::from_millis(100);
 
-/// Keeps `isolated` and `stalled` up to date, for the life of the node.
+/// Keeps `isolated`, `stalled` and `retired` up to date, for the life of the node.
 ///
 /// A leader is isolated while it cannot reach a quorum. Any other member is isolated after three leases
 /// without a leader, which leaves time for an election with one split vote. All nodes of a retired cluster count as
@@ -31,6 +31,7 @@ pub(crate) async fn detect_isolation(
     election_ms_max: u64,
     isolated: watch::Sender<bool>,
     stalled: watch::Sender<bool>,
+    retired: watch::Sender<bool>,
 ) {
     let limit = Duration::from_millis(3 * election_ms_max);
     let mut changes = handle.watch_status();
@@ -45,8 +46,11 @@ pub(crate) async fn detect_isolation(
         } else {
             (silence + ISOLATION_CHECK_PERIOD).min(handle.leader_silence().unwrap_or(limit))
         };
-        let is_isolated = limit <= silence || handle.is_retired();
+        let is_retired = handle.is_retired();
+        let is_isolated = limit <= silence || is_retired;
         let is_stalled = handle.stall().is_some();
+        // First, so that whatever the isolation wakes can tell its cause.
+        retired.send_if_modified(|was| std::mem::replace(was, is_retired) != is_retired);
         stalled.send_if_modified(|was| std::mem::replace(was, is_stalled) != is_stalled);
         isolated.send_if_modified(|was| std::mem::replace(was, is_isolated) != is_isolated);
         tokio::select! {

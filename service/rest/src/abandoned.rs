@@ -33,6 +33,7 @@ struct PendingRelease {
     caller: Caller,
     relay: Arc<HttpRelay>,
     claim: ClaimRef,
+    path: String,
 }
 
 impl ReleaseOnDrop {
@@ -41,7 +42,7 @@ impl ReleaseOnDrop {
         let relay = Arc::new(context.relay.delete(path));
         let caller = Caller::new(context.caller.authenticated().clone(), Arc::clone(context.caller.permit()));
         let caller = with_relay(caller, &relay, false);
-        Self(Some(PendingRelease { app: Arc::clone(app), caller, relay, claim }))
+        Self(Some(PendingRelease { app: Arc::clone(app), caller, relay, claim, path: path.to_owned() }))
     }
 
     /// Passes on the result of the request. The claim is released if the outcome is unknown.
@@ -49,10 +50,19 @@ impl ReleaseOnDrop {
         let Some(release) = self.0.take() else { return result };
         match result {
             Err(failure) if failure.code() == ErrorCode::OutcomeUnknown => {
+                let path = release.path.clone();
                 // A node that shuts down waits only for its requests.
-                let _ = tokio::time::timeout(RESPONSE_DELAY_MAX, tokio::spawn(release.run())).await;
-                let detail = "the request was interrupted and cannot be resumed, so this node is cancelling its \
-                              claim; to keep the queue position, send an Idempotency-Key or choose the claim id";
+                let released = tokio::time::timeout(RESPONSE_DELAY_MAX, tokio::spawn(release.run())).await;
+                // An isolated node or a retired cluster may never succeed, so the client gets the means to.
+                let state = if released.is_ok() {
+                    "its claim is cancelled".to_owned()
+                } else {
+                    format!("this node could not cancel its claim yet, so DELETE {path}")
+                };
+                let detail = format!(
+                    "the request was interrupted and cannot be resumed; to keep the queue position, send an \
+                     Idempotency-Key or choose the claim id; {state}"
+                );
                 Err(error::outcome_unknown(detail, false))
             }
             Ok(_) | Err(_) => result,
@@ -70,7 +80,7 @@ impl Drop for ReleaseOnDrop {
 
 impl PendingRelease {
     async fn run(self) {
-        let Self { app, caller, relay, claim } = self;
+        let Self { app, caller, relay, claim, .. } = self;
         caller.permit().begin_wait();
         let released = async {
             while let Err(error) = app.service.release(&caller, claim.clone()).await {

@@ -26,6 +26,7 @@ pub struct Drain {
     removed: watch::Receiver<bool>,
     isolated: watch::Receiver<bool>,
     stalled: watch::Receiver<bool>,
+    retired: watch::Receiver<bool>,
 }
 
 /// Advances the shutdown stage.
@@ -37,7 +38,7 @@ pub struct DrainControl {
 /// Creates a drain in the stage [`DrainStage::Serving`], and its control.
 pub fn drain() -> (DrainControl, Drain) {
     let (sender, stage) = watch::channel(DrainStage::Serving);
-    // Without Raft a node is never withdrawn, removed, isolated or stalled.
+    // Without Raft a node is never withdrawn, removed, isolated, stalled or retired.
     let never = watch::Sender::new(false).subscribe();
     (
         DrainControl { stage: sender },
@@ -46,7 +47,8 @@ pub fn drain() -> (DrainControl, Drain) {
             withdrawn: never.clone(),
             removed: never.clone(),
             isolated: never.clone(),
-            stalled: never,
+            stalled: never.clone(),
+            retired: never,
         },
     )
 }
@@ -105,6 +107,21 @@ impl Drain {
             () = self.isolated() => {}
             () = wait_until_set(self.stalled.clone()) => {}
         }
+    }
+
+    /// Returns this drain with a channel that says whether the cluster is retired.
+    pub fn with_retirement(self, retired: watch::Receiver<bool>) -> Self {
+        Self { retired, ..self }
+    }
+
+    /// Whether the cluster is retired. Its nodes then count as isolated too.
+    pub fn is_retired(&self) -> bool {
+        *self.retired.borrow()
+    }
+
+    /// Waits until the cluster is retired.
+    pub async fn retired(&self) {
+        wait_until_set(self.retired.clone()).await;
     }
 
     /// Whether the node is out of service until its state is replaced.

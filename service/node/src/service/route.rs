@@ -237,10 +237,15 @@ impl Service {
             () = self.becomes_isolated(effect) => Err(if effect == Effect::ReadOnly {
                 ReadError::NoQuorum.into()
             } else {
-                let detail = "the leader lost contact with a quorum during the request";
+                let detail = self.retired_or("the leader lost contact with a quorum during the request");
                 ServiceError::unknown(detail, effect != Effect::Once)
             }),
         }
+    }
+
+    /// Returns why an isolation has ended a request.
+    fn retired_or(&self, detail: &'static str) -> &'static str {
+        if self.drain.is_retired() { "the cluster was retired during the request" } else { detail }
     }
 
     /// Resolves when the node becomes isolated. An attempt that starts on an isolated node has found a leader after all, so
@@ -301,7 +306,7 @@ impl Service {
             // A response that has arrived takes precedence, because every other branch leaves the outcome unknown.
             biased;
             result = attempt => return result,
-            () = self.becomes_isolated(effect) => "this node lost contact with the leader during the request",
+            () = self.becomes_isolated(effect) => self.retired_or("this node lost contact with the leader during the request"),
             // The grant would not reach this node's state.
             () = self.raft.stalled(), if until.is_some() => "this node is stalled",
             () = deposed => "the leader changed during the request",

@@ -6,10 +6,13 @@ use anyhow::{Result, bail, ensure};
 use futures_util::future::try_join_all;
 use holdfast_api::client::Client;
 use holdfast_api::query::ReadQuery;
-use holdfast_tests::harness::{Cluster, Scratch, Shell};
+use holdfast_etcd_wire::{SnapshotResponse, WatchCreateRequest, WatchRequest, WatchResponse};
+use holdfast_tests::harness::{Cluster, GrpcClient, NodeOptions, Polled, Scratch, Shell, poll};
+use serde_json::{Value, json};
 
 use super::{
-    NAMESPACE, check_value, client, cluster_id, get, impatient, put, refusal, rejected, run, wait_value,
+    NAMESPACE, TIMEOUT, check_value, client, cluster_id, get, impatient, put, refusal, rejected, run,
+    wait_value,
 };
 
 #[tokio::test]
@@ -61,7 +64,7 @@ async fn writes_in_flight_during_a_retirement_have_a_known_outcome() -> Result<(
             if response.status().is_success() {
                 continue;
             }
-            let problem: serde_json::Value = response.json().await?;
+            let problem: Value = response.json().await?;
             if problem["cause"] != "cluster-retired" {
                 bail!("{problem}");
             }
@@ -92,5 +95,85 @@ async fn with_the_endpoints_of_two_clusters_only_the_named_one_is_retired_or_res
 
     run(&new_first, &["cluster", "resume", "--yes", "--cluster-id", &old_id]).await?;
     put(&client(&old)?, "key", "value").await?;
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_node_that_lags_behind_a_retirement_does_not_prevent_its_end() -> Result<()> {
+    let (cluster, mut relays) = Cluster::start_relayed(3, 3, &NodeOptions::default()).await?;
+    let all = client(&cluster)?;
+    let id = cluster_id(&all).await?;
+    let leader = cluster.wait_leader().await?;
+    let at_leader = Shell::at(&[cluster.nodes()[leader].api_url()])?;
+    run(&at_leader, &["cluster", "raise-level", "5"]).await?;
+    let lagging = (leader + 1) % 3;
+    drop(relays.peers.remove(lagging));
+    run(&at_leader, &["cluster", "retire", "--cluster-id", &id]).await?;
+
+    let lagging_first = Shell::at(&[lagging, leader].map(|node| cluster.nodes()[node].api_url()))?;
+    run(&lagging_first, &["cluster", "resume", "--cluster-id", &id, "--yes"]).await?;
+    put(&Client::new([cluster.nodes()[leader].api_url()])?, "key", "value").await?;
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_retirement_sends_etcd_clients_away_but_serves_their_snapshots() -> Result<()> {
+    let cluster = Cluster::start_with(1, &NodeOptions::default().with_etcd()).await?;
+    cluster.wait_etcd().await?;
+    let address = cluster.nodes()[0].etcd_address();
+    let etcd = GrpcClient::plain(address)?;
+    let create_request = Some(WatchCreateRequest { key: "key".into(), ..WatchCreateRequest::default() });
+    let request = WatchRequest { create_request, ..WatchRequest::default() };
+    let mut watches = Vec::new();
+    for client in [GrpcClient::plain(address)?, GrpcClient::plain(address)?.requiring_leader()] {
+        let mut watch =
+            client.stream::<_, WatchResponse>("/etcdserverpb.Watch/Watch", request.clone()).await?;
+        ensure!(watch.next().await?.created);
+        watches.push(watch);
+    }
+
+    let id = cluster_id(&client(&cluster)?).await?;
+    run(&Shell::at(&cluster.endpoints())?, &["cluster", "retire", "--cluster-id", &id]).await?;
+    for mut watch in watches {
+        let ended = watch.next().await;
+        ensure!(format!("{ended:?}").contains("server stopped"), "{ended:?}");
+    }
+    for (path, status) in [("health", 503), ("readyz", 503), ("livez", 200)] {
+        let response = cluster.http().get(format!("http://{address}/{path}")).send().await?;
+        ensure!(response.status() == status, "{response:?}");
+    }
+    let mut snapshot = etcd.stream::<_, SnapshotResponse>("/etcdserverpb.Maintenance/Snapshot", ()).await?;
+    while snapshot.next().await?.remaining_bytes > 0 {}
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_wait_that_a_retired_cluster_cannot_cancel_names_its_claim() -> Result<()> {
+    let cluster = Cluster::start(1).await?;
+    let all = client(&cluster)?;
+    let _held = all.lock(NAMESPACE, "job").ttl(Duration::from_secs(300)).acquire().await?;
+    let node = cluster.nodes()[0].api_url();
+    let lock = format!("{node}/v1/namespaces/{NAMESPACE}/locks/job");
+    let body = json!({ "ttl_ms": 300_000, "wait_ms": 60_000 });
+    let wait =
+        async { Ok(cluster.http().post(format!("{lock}/claims")).json(&body).send().await?.json().await?) };
+    let retire = async {
+        let queued = poll("the claim to queue", TIMEOUT, async || {
+            match async { cluster.http().get(&lock).send().await?.json::<Value>().await }.await {
+                Ok(view) if view["queue"][0]["claim"].is_string() => {
+                    Polled::Ready(view["queue"][0]["claim"].clone())
+                }
+                other => Polled::NotYet(format!("{other:?}")),
+            }
+        });
+        let claim = queued.await?;
+        let id = cluster_id(&all).await?;
+        run(&Shell::at(&cluster.endpoints())?, &["cluster", "retire", "--cluster-id", &id]).await?;
+        anyhow::Ok(claim)
+    };
+    let (problem, claim): (Value, _) = tokio::try_join!(wait, retire)?;
+    let advice =
+        format!("DELETE /v1/namespaces/{NAMESPACE}/locks/job/claims/{}", claim.as_str().unwrap_or_default());
+    ensure!(problem["detail"].as_str().is_some_and(|detail| detail.ends_with(&advice)), "{problem}");
     Ok(())
 }
