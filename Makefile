@@ -12,7 +12,7 @@ IN_ENV := .ci/in-build-env
 SELECTION := --workspace --locked
 SIM := $(IN_ENV) .ci/run-sim $(if $(FOCUS),--focus='$(FOCUS)')
 
-.PHONY: bench dist e2e e2e-kind help image manual pgo release-build run schemathesis sim soak soak-status test test-ecosystem verify
+.PHONY: bench dist e2e e2e-kind help image manual pgo release-build run schemathesis sim soak soak-status test test-ecosystem verify verify-rust
 
 help:
 	@echo 'make run           Build, and run a three-node cluster on this machine until Ctrl-C.'
@@ -113,11 +113,14 @@ soak-status:
 
 verify:
 	@$(IN_ENV) cargo fmt --all --check
-	@.ci/check-scripts
 	@.ci/check-dependencies licenses bans sources
-	@$(IN_ENV) cargo clippy $(SELECTION) --all-targets -- -D warnings
-	@$(IN_ENV) env RUSTDOCFLAGS='-D warnings' cargo doc -p holdfast-api -p holdfast-crds --all-features --locked --no-deps --document-private-items
-	@$(IN_ENV) .ci/build $(SELECTION) --bins --examples
+	@# An incremental build often leaves a core idle. This is a pipeline, because Ctrl-C does not reach background jobs.
+	@nice .ci/check-scripts >&2 | $(MAKE) --no-print-directory verify-rust
 	@$(IN_ENV) .ci/check-crds $(SELECTION)
 	@$(IN_ENV) sh -c '"$$(.ci/tools/get-chart-tools)/python" .ci/make-reference "$$CARGO_TARGET_DIR/debug"'
 	@.ci/check-chart
+
+verify-rust:
+	@$(IN_ENV) cargo clippy $(SELECTION) --all-targets -- -D warnings
+	@$(IN_ENV) env RUSTDOCFLAGS='-D warnings' cargo doc -p holdfast-api -p holdfast-crds --all-features --locked --no-deps --document-private-items
+	@$(IN_ENV) .ci/build $(SELECTION) --bins --examples
