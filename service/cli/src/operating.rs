@@ -128,14 +128,14 @@ pub(crate) async fn resume(cluster: &ClusterClient, args: &ResumeArgs, format: F
 async fn is_retired(cluster: &ClusterClient) -> Result<bool, ClientError> {
     let deadline = cluster.client().deadline();
     let give_up = Instant::now() + deadline;
-    let mut patience = RETRY_PERIOD;
+    let mut read_timeout = RETRY_PERIOD;
     loop {
-        let client = cluster.client().with_deadline(patience.min(deadline));
+        let client = cluster.client().with_deadline(read_timeout.min(deadline));
         match client.get_namespace("default", &Default::default()).await {
             Err(ClientError::Problem(problem)) if failure::cause(&problem) == Some("cluster-retired") => {
                 return Ok(true);
             }
-            Err(error) if may_pass(&error) && Instant::now() + patience < give_up => patience *= 2,
+            Err(error) if may_pass(&error) && Instant::now() + read_timeout < give_up => read_timeout *= 2,
             read => return read.map(|_| false),
         }
     }
