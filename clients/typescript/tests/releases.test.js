@@ -7,6 +7,7 @@ import { eventually, scratch, startNode, startProgram } from "./harness.js";
 
 const node = await startNode();
 const status = (prefix) => node.api(`rollout?prefix=${prefix}`);
+const names = async (prefix) => (await status(prefix)).consumers.map(({ name }) => name);
 
 async function rollOut(prefix, color, pause = "2s") {
   await node.cli("config", "put", `${prefix}color`, color);
@@ -83,11 +84,27 @@ describe("releases", { concurrency: true }, () => {
     await node.client(t, { name: "running" }).liveConfig("starting/", { released: true });
     await rollOut("starting/", "blue", "1h");
     const client = node.client(t, { name: "starting" });
-    const opening = client.liveConfig("starting/", { released: true, onChange: () => new Promise(() => undefined) });
-    const names = async () => (await status("starting/")).consumers.map(({ name }) => name);
-    await eventually(async () => (await names()).includes("starting"));
+    const onChange = t.mock.fn(() => new Promise(() => undefined));
+    const opening = client.liveConfig("starting/", { released: true, onChange });
+    await eventually(async () => onChange.mock.callCount() > 0 && (await names("starting/")).includes("starting"));
     await Promise.all([assert.rejects(opening, { name: "ClosedError" }), client.close()]);
-    assert.deepEqual(await names(), ["running"]);
+    assert.deepEqual(await names("starting/"), ["running"]);
+  });
+
+  test("a shutdown before the first response is graceful", async (t) => {
+    await rollOut("unanswered/", "green");
+    await node.client(t, { name: "running" }).liveConfig("unanswered/", { released: true });
+    await rollOut("unanswered/", "blue", "1h");
+    const proxy = await node.proxy();
+    proxy.mode = "drop-responses";
+    const client = node.client(t, { name: "starting", endpoints: [proxy.endpoint] });
+    const opening = client.liveConfig("unanswered/", { released: true });
+    await eventually(async () => (await names("unanswered/")).includes("starting"));
+    proxy.mode = "pass";
+    await Promise.all([assert.rejects(opening, { name: "ClosedError" }), client.close()]);
+    await eventually(async () => !(await names("unanswered/")).includes("starting"));
+    const { rollout, withdrawn_because } = await status("unanswered/");
+    assert(rollout, withdrawn_because);
   });
 
   test("a health check that blocks for longer than its time has failed", async () => {

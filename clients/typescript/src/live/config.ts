@@ -12,6 +12,8 @@ import { ReleaseFollower } from "./releases.js";
 import { LiveState } from "./state.js";
 
 const LAST_REPORT_MS = 5_000;
+/** The same for a cluster that has never responded. */
+const UNANSWERED_REPORT_MS = 1_000;
 /** A process that outlives the end of an `await using` scope by this long has not died of an exception in it. */
 const SURVIVAL_MS = 5_000;
 
@@ -119,9 +121,11 @@ export class OpenConfig implements LiveConfig {
     if (!options.once) {
       consumer.update(failure === undefined ? { leaving: true } : { failed: true, error: describe(failure) });
     }
-    // Without a quorum the report is lost, and the consumer counts as dead. A config from the cache has none to end.
-    if (received !== undefined) {
-      await consumer.report({ deadline: now() + LAST_REPORT_MS }).catch(() => undefined);
+    // The leader counts a release as received before it responds, so it may wait for a consumer that has none.
+    if (received !== undefined || (options.released && !options.once)) {
+      const timeoutMs = received === undefined ? UNANSWERED_REPORT_MS : LAST_REPORT_MS;
+      // Without a quorum the report is lost, and the consumer counts as dead.
+      await consumer.report({ deadline: now() + timeoutMs }).catch(() => undefined);
     }
   }
 }
