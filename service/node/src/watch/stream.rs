@@ -81,6 +81,8 @@ pub enum WatchEndReason {
     ShuttingDown,
     /// The node is isolated, so it would report no further change.
     Isolated,
+    /// The cluster is retired, so further changes happen in its successor.
+    Retired,
     /// Its namespace was deleted.
     NamespaceGone,
     /// The next revisions are compacted.
@@ -308,7 +310,11 @@ impl<P: HistorySource> WatchStream<P> {
                 tokio::select! {
                     () = self.wakeups.wait() => {}
                     () = self.drain.closing() => {}
-                    () = self.drain.behind() => self.end_after_queue(PendingEnd::Error(WatchEndReason::Isolated)),
+                    () = self.drain.behind() => {
+                        let reason =
+                            if self.drain.is_retired() { WatchEndReason::Retired } else { WatchEndReason::Isolated };
+                        self.end_after_queue(PendingEnd::Error(reason));
+                    }
                     () = tokio::time::sleep_until(due) => {}
                 }
             }
@@ -522,6 +528,7 @@ impl<P: HistorySource> WatchStream<P> {
             WatchEndReason::SlowReader
             | WatchEndReason::ShuttingDown
             | WatchEndReason::Isolated
+            | WatchEndReason::Retired
             | WatchEndReason::Denied(_)
             | WatchEndReason::Failed { .. } => Some(self.delivered),
             WatchEndReason::NamespaceGone
@@ -548,7 +555,7 @@ impl WatchEndReason {
         match self {
             Self::SlowReader => EndKind::SlowReader,
             Self::ShuttingDown => EndKind::ShuttingDown,
-            Self::Isolated => EndKind::Isolated,
+            Self::Isolated | Self::Retired => EndKind::Isolated,
             Self::NamespaceGone => EndKind::Over,
             Self::Compacted { .. } => EndKind::Compacted,
             Self::HistoryChanged => EndKind::HistoryChanged,

@@ -354,6 +354,7 @@ impl Simulation {
             WatchEndReason::SlowReader
             | WatchEndReason::ShuttingDown
             | WatchEndReason::Isolated
+            | WatchEndReason::Retired
             | WatchEndReason::HistoryChanged
             | WatchEndReason::Failed { .. }
             | WatchEndReason::Denied(_) => {

@@ -267,9 +267,9 @@ fn problem(reason: &WatchEndReason) -> Problem {
         ),
         WatchEndReason::ShuttingDown => ServiceError::shutting_down().into(),
         WatchEndReason::Isolated => error::no_leader(
-            "this node has lost contact with the quorum or is stalled, or its cluster is retired; no events are lost, \
-             resume on another node",
+            "this node has lost contact with the quorum or is stalled; no events are lost, resume on another node",
         ),
+        WatchEndReason::Retired => error::from_rejection(Rejection::Retired),
         WatchEndReason::NamespaceGone => error::from_rejection(Rejection::NamespaceNotFound),
         WatchEndReason::Compacted { oldest } => error::watch_compacted(*oldest),
         WatchEndReason::HistoryChanged => ApiError::new(

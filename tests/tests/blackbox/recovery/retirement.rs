@@ -7,7 +7,7 @@ use futures_util::future::try_join_all;
 use holdfast_api::client::Client;
 use holdfast_api::query::ReadQuery;
 use holdfast_etcd_wire::{SnapshotResponse, WatchCreateRequest, WatchRequest, WatchResponse};
-use holdfast_tests::harness::{Cluster, GrpcClient, NodeOptions, Polled, Scratch, Shell, poll};
+use holdfast_tests::harness::{Cluster, EventStream, GrpcClient, NodeOptions, Polled, Scratch, Shell, poll};
 use serde_json::{Value, json};
 
 use super::{
@@ -113,6 +113,19 @@ async fn a_node_that_lags_behind_a_retirement_does_not_prevent_its_end() -> Resu
     let lagging_first = Shell::at(&[lagging, leader].map(|node| cluster.nodes()[node].api_url()))?;
     run(&lagging_first, &["cluster", "resume", "--cluster-id", &id, "--yes"]).await?;
     put(&Client::new([cluster.nodes()[leader].api_url()])?, "key", "value").await?;
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_watch_that_a_retirement_ends_names_the_cause() -> Result<()> {
+    let cluster = Cluster::start(1).await?;
+    let url = format!("{}/v1/namespaces/{NAMESPACE}/watch", cluster.nodes()[0].api_url());
+    let mut watch = EventStream::open(cluster.http(), &url, None).await?.unwrap();
+
+    let id = cluster_id(&client(&cluster)?).await?;
+    run(&Shell::at(&cluster.endpoints())?, &["cluster", "retire", "--cluster-id", &id]).await?;
+    let problem: Value = watch.next_non_progress(TIMEOUT).await?.parse()?;
+    ensure!(problem["cause"] == "cluster-retired" && problem["retryable"] == true, "{problem}");
     Ok(())
 }
 
