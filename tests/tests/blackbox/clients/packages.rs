@@ -31,9 +31,12 @@ func main() {
 }
 "#;
 
-/// The current examples, and those of the releases.
-const PAGES: [&str; 3] =
-    ["docs/guides/clients.md", "tests/fixtures/eb45051/examples.md", "tests/fixtures/fbbdfd7f/examples.md"];
+/// The current examples and those of the releases, each with the prefix of its keys.
+const PAGES: [(&str, &str); 3] = [
+    ("docs/guides/clients.md", "blog/"),
+    ("tests/fixtures/eb45051/examples.md", "app/"),
+    ("tests/fixtures/fbbdfd7f/examples.md", "app/"),
+];
 
 /// Returns the code blocks of a page in this language.
 fn examples(page: &str, language: &str) -> Result<Vec<String>> {
@@ -82,7 +85,7 @@ async fn the_python_client_installs_from_a_wheel_and_from_git_and_runs_the_examp
     try_join_all(PAGES.map(python_examples)).await.map(drop)
 }
 
-async fn python_examples(page: &str) -> Result<()> {
+async fn python_examples((page, prefix): (&str, &str)) -> Result<()> {
     let project = Project::new().await?;
     let examples = examples(page, "python")?;
     let first = examples.first().context("there is an example")?;
@@ -105,7 +108,7 @@ async fn python_examples(page: &str) -> Result<()> {
     project.sh(install).await?;
     assert_eq!(project.sh("from-git/bin/python first.py; holdfast config get report/status").await?, "ready");
     let printed = project.sh("from-wheel/bin/python examples.py").await?;
-    assert_eq!(printed, "leader: 10.0.0.7:8080\nput app/theme\ndelete app/theme\nsent\n");
+    assert_eq!(printed, format!("leader: 10.0.0.7:8080\nput {prefix}theme\ndelete {prefix}theme\nsent\n"));
     Ok(())
 }
 
@@ -114,7 +117,7 @@ async fn a_go_module_outside_the_checkout_and_a_shell_run_the_examples() -> Resu
     try_join_all(PAGES.map(go_and_shell_examples)).await.map(drop)
 }
 
-async fn go_and_shell_examples(page: &str) -> Result<()> {
+async fn go_and_shell_examples((page, prefix): (&str, &str)) -> Result<()> {
     let project = Project::new().await?;
     let go = examples(page, "go")?;
     ensure!(
@@ -131,7 +134,7 @@ async fn go_and_shell_examples(page: &str) -> Result<()> {
         go run . "$(cat endpoint)""#;
     assert_eq!(
         project.sh(script).await?,
-        "held: true\nleader: 10.0.0.7:8080\ntheme set: true\napp/theme forest\nready\n"
+        format!("held: true\nleader: 10.0.0.7:8080\ntheme set: true\n{prefix}theme forest\nready\n")
     );
 
     let steps = examples(page, "sh")?.into_iter().find(|example| example.contains("lock acquire"));
@@ -172,7 +175,7 @@ async fn the_packed_typescript_client_runs_in_an_empty_project_on_the_oldest_and
             '{node}' required.cjs
             '{node}' examples.mjs"#
         );
-        let expected = "holdfast-client\nreadyheld: true\nleader: 10.0.0.7:8080\nput app/theme\ndelete app/theme\nport 8080\n";
+        let expected = "holdfast-client\nreadyheld: true\nleader: 10.0.0.7:8080\nput blog/theme\ndelete blog/theme\nport 8080\n";
         assert_eq!(project.sh(&script).await?, expected, "{node}");
     }
     Ok(())
