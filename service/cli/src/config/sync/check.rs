@@ -1,8 +1,10 @@
 //! Runs the commands of `--check` and `--health`.
 
 use std::ffi::OsString;
+use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
-use std::process::Stdio;
+use std::process::{ExitStatus, Stdio};
+use std::time::Duration;
 
 use holdfast_api::terminal::printable;
 use rustix::process::{Pid, Signal, kill_process_group};
@@ -12,6 +14,8 @@ use crate::output;
 
 /// The end of the output that an error quotes.
 const QUOTED_CHARS_MAX: usize = 170;
+/// The time by which the signal of a shutdown may reach a command before it reaches the sync.
+const SHUTDOWN_LAG_MAX: Duration = Duration::from_secs(1);
 
 /// Returns the command for a check of `path`. One of plain words needs no shell, which an image may lack.
 pub(super) fn command(text: &str, path: &Path) -> Command {
@@ -64,6 +68,16 @@ pub(super) fn signal_group(group: Option<Pid>, signal: Signal) {
     let _ = group.map(|group| kill_process_group(group, signal));
 }
 
+/// Delays the verdict on a command that a signal has ended, so that a shutdown can cancel it.
+///
+/// systemd signals every process of a service, and that says nothing about the config.
+pub(super) async fn allow_for_shutdown(status: ExitStatus) {
+    // A shell reports the signal N of its own command as 128 + N.
+    if status.signal().is_some() || status.code().is_some_and(|code| code > 128) {
+        tokio::time::sleep(SHUTDOWN_LAG_MAX).await;
+    }
+}
+
 /// Returns the reason if the check fails. If this is cancelled, it sends `on_cancel` to the processes of the check.
 pub(super) async fn run(command: &mut Command, on_cancel: impl FnOnce() -> Signal) -> Result<(), String> {
     let child = command
@@ -79,6 +93,7 @@ pub(super) async fn run(command: &mut Command, on_cancel: impl FnOnce() -> Signa
     if ended.status.success() {
         return Ok(());
     }
+    allow_for_shutdown(ended.status).await;
     let text = String::from_utf8_lossy(&[ended.stdout, ended.stderr].concat()).into_owned();
     text.lines().for_each(|line| output::notice(&printable(line)));
     let text = text.split_whitespace().collect::<Vec<_>>().join(" ");

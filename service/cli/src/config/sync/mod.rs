@@ -176,10 +176,12 @@ pub(super) async fn sync(mut args: SyncArgs, target: &ClientTarget) -> Result<Ex
         .with_health(source, args.checked_path(&directory).map_err(unusable)?, syncer.program.clone())
         .follow();
     let outcome = tokio::select! {
-        outcome = Box::pin(syncer.run(&mut follower)) => outcome,
+        // The same shutdown may have made a command fail.
+        biased;
         () = stop.received() => {
             if args.once { Err(Fatal::new(ExitReason::Refused, "the sync was interrupted")) } else { Ok(()) }
         }
+        outcome = Box::pin(syncer.run(&mut follower)) => outcome,
     };
     target.mute_retry_warnings();
     let terminating = async {

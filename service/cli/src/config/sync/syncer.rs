@@ -259,7 +259,10 @@ impl<'a> Syncer<'a> {
         self.descendants.map(Descendants::reap);
         let failure = match status {
             Ok(status) if status.success() => return Ok(()),
-            Ok(status) => status.to_string(),
+            Ok(status) => {
+                check::allow_for_shutdown(status).await;
+                status.to_string()
+            }
             Err(error) => format!("cannot run the command: {error}"),
         };
         Err(format!("{} failed at {}: {failure}", printable(program), source::version(snapshot)))

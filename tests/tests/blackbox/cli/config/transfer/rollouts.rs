@@ -140,6 +140,38 @@ async fn a_release_is_withdrawn_if_one_of_two_processes_does_not_come_back() -> 
     Ok(())
 }
 
+#[tokio::test]
+async fn a_command_that_a_shutdown_reaches_first_withdraws_no_release() -> Result<()> {
+    let (_cluster, shell) = node().await?;
+    let scratch = Scratch::new()?;
+    let [folder, log] = ["conf", "log"].map(|name| scratch.path().join(name));
+    // The new release makes it end by SIGTERM, and the sync gets that signal only afterwards.
+    let check = "grep -q good {}/mode && exit; \
+                 (while kill -0 $$; do sleep 0.05; done; kill $PPID) >/dev/null 2>&1 & kill $$";
+    let reload = check.replace("{}", text(&folder)?);
+    release_first(&shell)?;
+    for flags in [
+        &["--released", "--check", check][..],
+        &["--released", "--health", check, "--health-failures=1"],
+        &["--released", "--exec", "--", "sh", "-c", &reload],
+    ] {
+        let mut sync = Running::sync(&shell, &folder, &log, flags)?;
+        status_shows(&shell, "1 of 1 up to date").await?;
+        release(&shell, "better")?;
+        shell.text(&config("release rollout app/ --pause 1h"))?;
+        let exit = poll("the sync to stop", Duration::from_secs(60), async || match sync.0.try_wait() {
+            Ok(Some(exit)) => Polled::Ready(exit),
+            other => Polled::NotYet(format!("{other:?}")),
+        });
+        let exit = exit.await?;
+        let printed = fs::read_to_string(&log)?;
+        ensure!(exit.success() && !printed.contains("SIGTERM"), "{flags:?}: {exit}: {printed}");
+        // This fails if the rollout has ended.
+        shell.text(&config("release abort app/"))?;
+    }
+    Ok(())
+}
+
 /// The node is the release in `HOLDFAST_RELEASE_DIR`, or else this build.
 #[tokio::test]
 async fn health_is_checked_on_a_node_of_any_version() -> Result<()> {
