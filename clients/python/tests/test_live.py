@@ -137,3 +137,44 @@ def test_an_exit_in_the_callback_rejects_the_release(client, http):
     with client.config("exits/", released=True, on_change=lambda new: new["mode"] == "good" or sys.exit(1)):
         roll_out(client, http, "exits/", "fatal")
         eventually(lambda: "SystemExit" in status(http, "exits/").get("withdrawn_because", ""))
+
+
+async def await_a_cancelled_task():
+    task = asyncio.create_task(asyncio.sleep(TIMEOUT))
+    task.cancel()
+    await task
+
+
+def test_a_cancellation_in_a_blocking_callback_rejects_only_that_config(client, http):
+    def on_change(new):
+        if new["mode"] == "bad":
+            asyncio.run(await_a_cancelled_task())
+
+    client.put("cancels/mode", "good")
+    with client.config("cancels/", on_change=on_change) as config:
+        client.put("cancels/mode", "bad")
+        eventually(lambda: any(it.get("failed") for it in status(http, "cancels/")["consumers"]))
+        client.put("cancels/mode", "better")
+        eventually(lambda: config["mode"] == "better")
+
+
+@pytest.mark.skipif(sys.version_info < (3, 11), reason="a task cannot tell whose cancellation it sees")
+@pytest.mark.parametrize("callback", ["on_change", "health"])
+def test_a_cancellation_in_an_async_callback_withdraws_the_release(client, http, node, callback):
+    prefix = f"cancels-{callback}/"
+
+    async def follow():
+        async def judge(new=None):
+            if (new or config)["mode"] == "bad":
+                await await_a_cancelled_task()
+
+        async with holdfast.AsyncClient(node) as own:
+            config = await own.config(prefix, released=True, health_failures=1, **{callback: judge})
+            await asyncio.to_thread(roll_out, client, http, prefix, "bad")
+            await asyncio.to_thread(
+                eventually, lambda: "CancelledError" in status(http, prefix).get("withdrawn_because", "")
+            )
+            await asyncio.to_thread(eventually, lambda: config["mode"] == "good")
+
+    roll_out(client, http, prefix, "good")
+    asyncio.run(follow())

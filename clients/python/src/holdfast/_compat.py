@@ -3,13 +3,23 @@
 import asyncio
 import sys
 
-__all__ = ["Self", "Timeout", "Unpack", "timeout"]
+__all__ = ["Self", "Timeout", "Unpack", "is_cancelling", "timeout"]
 
 if sys.version_info >= (3, 11):
     from asyncio import Timeout, timeout
     from typing import Self, Unpack
+
+    def is_cancelling() -> bool:
+        """Returns whether the current task was cancelled, and not only one that it awaited."""
+        task = asyncio.current_task()
+        return task is not None and task.cancelling() > 0
+
 else:
     from typing_extensions import Self, Unpack
+
+    def is_cancelling() -> bool:
+        """Python 3.10 does not record it, and a task that ignored its own cancellation would never end."""
+        return True
 
     class Timeout:
         def __init__(self, delay: float | None) -> None:

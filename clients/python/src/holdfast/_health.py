@@ -4,7 +4,7 @@ import asyncio
 import inspect
 from collections.abc import Callable
 
-from ._compat import timeout
+from ._compat import is_cancelling, timeout
 
 _TIMEOUT = 5
 
@@ -25,7 +25,9 @@ class Probation:
                 result = await asyncio.to_thread(health)
                 if inspect.isawaitable(result):
                     result = await result
-        except Exception as error:
+        except (Exception, asyncio.CancelledError) as error:
+            if isinstance(error, asyncio.CancelledError) and is_cancelling():
+                raise
             reason = repr(error)
         else:
             if result is None or result:

@@ -1,5 +1,6 @@
 """Config in memory that is replaced as a whole when it changes."""
 
+import asyncio
 import inspect
 import os
 import threading
@@ -8,7 +9,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, TypeVar, overload
 
-from ._compat import Self
+from ._compat import Self, is_cancelling
 from ._errors import ClosedError, ConfigError, HoldfastError, InvalidRequestError
 from ._exit import ON_EXIT, crash, watch_exit, watch_forked_exit
 from ._follower import ConfigOptions, Follower
@@ -66,6 +67,10 @@ class AsyncLiveConfig(_Live):
             self._current, error = config, None
         except Exception as cause:
             error = cause
+        except asyncio.CancelledError as cause:
+            if is_cancelling():
+                raise
+            error = ConfigError(f"on_change raised {cause!r}")
         await self._follower.settle(config, error)
         return error
 
@@ -135,7 +140,7 @@ class LiveConfig(_Live):
                 config = self._run(self._follower.next)
                 try:
                     self._apply(config)
-                except SystemExit as error:  # It would end only this thread, and without a word.
+                except (SystemExit, asyncio.CancelledError) as error:  # They would end only this thread.
                     self._run(partial(self._follower.settle, config, ConfigError(f"on_change raised {error!r}")))
             except ClosedError:
                 ON_EXIT.pop(self, None)
