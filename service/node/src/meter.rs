@@ -3,7 +3,7 @@
 use std::cell::Cell;
 use std::ops::Bound;
 
-use holdfast_core::domain::{Fault, Row, RowVisitor, Table, Tables, View};
+use holdfast_core::domain::{FailureKind, Fault, Row, RowVisitor, Table, Tables, View};
 use holdfast_raft::StateReader;
 use tokio_util::sync::CancellationToken;
 
@@ -98,7 +98,8 @@ impl Meter {
         let left = self.rows.get().checked_sub(rows).zip(self.bytes.get().checked_sub(bytes));
         let Some((rows, bytes)) = left.filter(|_| !is_cancelled && !self.is_exceeded()) else {
             self.is_exceeded.set(true);
-            return Err(Fault::Read { table, reason: "the read is cancelled or over its budget".to_owned() });
+            let reason = "the read is cancelled or over its budget".to_owned();
+            return Err(Fault::Read { table, reason, kind: FailureKind::Nothing });
         };
         self.rows.set(rows);
         self.bytes.set(bytes);

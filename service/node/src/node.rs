@@ -13,7 +13,9 @@ use std::time::Duration;
 
 use holdfast_core::domain::Command;
 use holdfast_peer::{self as peer, PeerIdentity, PeerMetrics, PeerPool};
-use holdfast_raft::{self as raft, Handle, RaftCounters, RaftPeers, StartError, StartedRaft};
+use holdfast_raft::{
+    self as raft, ClassifiedError, Handle, RaftCounters, RaftPeers, StartError, StartedRaft,
+};
 use holdfast_runtime::drain::{DrainControl, DrainStage, drain};
 use holdfast_runtime::exit::{ExitReason, Fatal};
 use holdfast_runtime::keys;
@@ -246,7 +248,7 @@ impl Node {
         }
         // Raft stops when its storage fails, and the storage has the better reason.
         let (exit, reason) = match self.service.raft.storage_failure() {
-            Some(reason) => match FailureKind::of_text(&reason) {
+            Some(ClassifiedError { kind, message: reason, .. }) => match kind {
                 FailureKind::Damaged => (ExitReason::DataDamaged, reason),
                 FailureKind::Newer => (ExitReason::DataNewer, reason),
                 FailureKind::KeyMissing => (ExitReason::KeyMissing, format!("{reason}; {KEY_ADVICE}")),

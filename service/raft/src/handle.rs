@@ -16,7 +16,7 @@ use holdfast_storage::data_dir::DataDir;
 use holdfast_storage::state_db::StateHandle;
 use holdfast_storage::sticky_error::StickyError;
 use openraft::async_runtime::watch::WatchReceiver;
-use openraft::errors::{Fatal, LinearizableReadError, RaftError};
+use openraft::errors::{LinearizableReadError, RaftError};
 use openraft::raft::linearizable_read::LinearizerOption;
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, watch};
@@ -25,6 +25,7 @@ use crate::applied::AppliedPosition;
 use crate::counters::{IncomingBytes, RaftCounters};
 use crate::disk::DiskState;
 use crate::encryption::Encryption;
+use crate::failure::ClassifiedError;
 use crate::health::Health;
 use crate::health::consistency::ConsistencyCheck;
 use crate::health::fast_failover::SuspendedLease;
@@ -598,18 +599,14 @@ impl Handle {
     }
 
     /// Returns the first failure of this node's storage. After any such failure the node must stop.
-    pub fn storage_failure(&self) -> Option<String> {
+    pub fn storage_failure(&self) -> Option<ClassifiedError> {
         let state = self.inner.state.current();
         let sticky_errors =
             [self.inner.log.sticky_error(), state.sticky_error(), self.inner.data.sticky_error()];
         if let Some(error) = sticky_errors.into_iter().find_map(StickyError::error) {
-            return Some(error.to_string());
+            return Some(ClassifiedError::of(error));
         }
-        let metrics = self.raft.metrics();
-        match &metrics.borrow_watched().running_state {
-            Err(Fatal::StorageError(error)) => Some(error.to_string()),
-            Ok(()) | Err(Fatal::Panicked | Fatal::Stopped) => None,
-        }
+        self.raft.metrics().borrow_watched().running_state.as_ref().err().and_then(ClassifiedError::in_fatal)
     }
 
     /// Lets the writes that wait for disk space fail, and all later ones that find none. Only for a node that stops.

@@ -39,7 +39,7 @@ use crate::snapshots::{SnapshotSource, meta_of};
 use crate::state_machine::{StateMachine, StateMachineParts, applied_row};
 use crate::status::{Membership, Role, Status};
 use crate::types::{LogId, SnapshotMeta, StoredMembership, TypeConfig, Vote};
-use crate::{HoldfastRaft, ReadError, codec};
+use crate::{ClassifiedError, HoldfastRaft, ReadError, codec};
 
 /// How long a follower may take to install a snapshot, in milliseconds.
 const INSTALL_SNAPSHOT_MS: u64 = 300_000;
@@ -75,7 +75,7 @@ pub enum StartError {
     Load(std::io::Error),
     /// openraft rejected the configuration or the stored data.
     #[error("cannot start Raft: {0}")]
-    Consensus(String),
+    Consensus(ClassifiedError),
 }
 
 impl StartError {
@@ -86,8 +86,7 @@ impl StartError {
             Self::State(error) => error.failure_kind(),
             Self::Level(_) => FailureKind::Newer,
             Self::Load(error) => failure_kind_of_load(error),
-            // openraft preserves only the text of an error, including those of the log replay.
-            Self::Consensus(text) => FailureKind::of_text(text),
+            Self::Consensus(error) => error.kind,
             // Snapshots are only copies, and the data directory reports its own errors.
             Self::Snapshot(_) | Self::Data(_) => FailureKind::Nothing,
         }
@@ -103,7 +102,7 @@ fn failure_kind_of_load(error: &std::io::Error) -> FailureKind {
     match inner.downcast_ref::<Fault>() {
         Some(Fault::Damaged { .. }) => FailureKind::Damaged,
         Some(Fault::NewerFormat { .. } | Fault::LevelTooHigh { .. }) => FailureKind::Newer,
-        Some(Fault::Read { reason, .. }) => FailureKind::of_text(reason),
+        Some(Fault::Read { kind, .. }) => *kind,
         Some(Fault::Proposal(_)) | None => FailureKind::Nothing,
     }
 }
@@ -162,7 +161,7 @@ pub async fn start(
         move || open(&data)
     });
     let OpenedStores { mut log, state, snapshots } =
-        opened.await.map_err(|error| StartError::Consensus(error.to_string()))??;
+        opened.await.map_err(|error| StartError::Consensus(ClassifiedError::of(&error)))??;
     counters.attach_log(log.stats());
     let (applied, applied_watch) = watch::channel(AppliedPosition::default());
     let (policy, policy_watch) = watch::channel(Arc::default());
@@ -193,7 +192,8 @@ pub async fn start(
     };
     let state_machine = StateMachine::load(parts).map_err(StartError::Load)?;
     let node = data.identity().node_id;
-    let consensus = |error: &dyn std::fmt::Display| StartError::Consensus(error.to_string());
+    let consensus =
+        |error: &(dyn std::error::Error + 'static)| StartError::Consensus(ClassifiedError::of(error));
     let config = consensus_config(settings, node).validate().map_err(|error| consensus(&error))?;
     let mut voted = log.vote().map_err(|error| consensus(&error))?;
     // After `holdfast repair` the state can be ahead of the log, and the node must not campaign for a term that it has seen.
@@ -213,9 +213,13 @@ pub async fn start(
         is_quiet.subscribe(),
     );
     let starting = HoldfastRaft::new(node, Arc::new(config), network, log.clone(), state_machine);
-    let raft = discard_notices_during(Box::pin(starting), &mut notice_receiver)
-        .await
-        .map_err(|error| consensus(&error))?;
+    let raft = discard_notices_during(Box::pin(starting), &mut notice_receiver).await.map_err(|error| {
+        // openraft turns some errors of the log into text.
+        let failure = log.sticky_error().error().map(|error| ClassifiedError::of(error));
+        failure
+            .or_else(|| ClassifiedError::in_fatal(error.fatal()?))
+            .map_or_else(|| consensus(&error), StartError::Consensus)
+    })?;
     // The status must never show a term older than the persisted vote.
     let known = |metrics: &RaftMetrics<TypeConfig>| voted.is_none_or(|voted| voted <= metrics.vote);
     let loaded = raft.wait(Some(VOTE_LOAD_TIMEOUT)).metrics(known, "persisted vote is loaded").await;

@@ -39,7 +39,7 @@ impl<'a> LiveReader<'a> {
 }
 
 fn fault(table: Table, error: &StorageError) -> Fault {
-    Fault::Read { table, reason: error.to_string() }
+    Fault::Read { table, reason: error.to_string(), kind: holdfast_storage::failure::kind_of(error) }
 }
 
 fn row_key(table: Table, key: &[u8]) -> Vec<u8> {

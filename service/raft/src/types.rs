@@ -44,6 +44,7 @@ openraft::declare_raft_types!(
         R = ApplyResponse,
         NodeId = holdfast_core::NodeId,
         Node = holdfast_core::Member,
+        ErrorSource = crate::ClassifiedError,
 );
 
 /// (term, node): one leadership.

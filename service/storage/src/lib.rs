@@ -30,6 +30,7 @@
 pub mod data_dir;
 mod durable;
 pub mod encryption;
+pub mod failure;
 pub mod log_db;
 pub mod log_sync;
 pub mod maintenance;

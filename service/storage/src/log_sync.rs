@@ -286,7 +286,11 @@ mod tests {
             self.gate.lock().recv().unwrap();
             self.flushes.fetch_add(1, Ordering::SeqCst);
             if self.failing.load(Ordering::SeqCst) {
-                return Err(StorageError::failed("flush the log", Path::new("/log"), &"input/output error"));
+                return Err(StorageError::failed(
+                    "flush the log",
+                    Path::new("/log"),
+                    &std::io::Error::other("input/output error"),
+                ));
             }
             Ok(())
         }

@@ -12,7 +12,7 @@
 
 use bytes::Bytes;
 
-use crate::encryption::KEY_MISSING;
+pub use crate::failure::FailureKind;
 
 /// The bytes before the payload.
 pub const HEADER_LEN: usize = 5;
@@ -46,37 +46,6 @@ impl RecordError {
         match self {
             Self::Newer { .. } => FailureKind::Newer,
             Self::Damaged { .. } => FailureKind::Damaged,
-        }
-    }
-}
-
-/// The meaning of a storage failure for the data. Only damage justifies giving up a disk, and the operator replaces
-/// members on that basis.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum FailureKind {
-    /// The data is corrupt or missing.
-    Damaged,
-    /// A newer build wrote it.
-    Newer,
-    /// The data is encrypted with a key that the node lacks.
-    KeyMissing,
-    /// The data may be intact. The disk may be full, deny access, or be temporarily unavailable.
-    Nothing,
-}
-
-impl FailureKind {
-    /// Classifies an error of which only the text is left. Every error about data that this build cannot read yet
-    /// contains "is newer than". RocksDB's errors start with their kind. It also reports corruption when the
-    /// operating system denied it a file, and then appends that I/O error.
-    pub fn of_text(text: &str) -> Self {
-        if text.contains(KEY_MISSING) {
-            Self::KeyMissing
-        } else if text.contains(" is newer than ") {
-            Self::Newer
-        } else if text.contains("Corruption: ") && !text.contains("IO error: ") {
-            Self::Damaged
-        } else {
-            Self::Nothing
         }
     }
 }
@@ -176,9 +145,8 @@ fn checksum_start(key: &[u8], version: u8) -> u32 {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use holdfast_core::domain::{Fault, ProposalError, Table};
 
-    use super::{FailureKind, RecordError, RecordKind};
+    use super::{RecordError, RecordKind};
 
     const OLD: RecordKind = RecordKind { what: "log entry", version: 1 };
     const NEW: RecordKind = RecordKind { what: "log entry", version: 2 };
@@ -195,18 +163,6 @@ mod tests {
             "log entry format 2 is newer than 1, the newest that this build supports"
         );
         assert_eq!(NEW.open(b"key", &sealed(OLD)).unwrap(), "payload");
-    }
-
-    #[test]
-    fn every_newer_format_error_is_classified_by_its_text() {
-        for text in [
-            RecordError::Newer { what: "log entry", found: 2, known: 1 }.to_string(),
-            Fault::NewerFormat { table: Table::Lock, found: 2, known: 1 }.to_string(),
-            Fault::LevelTooHigh { needed: 2, known: 1 }.to_string(),
-            ProposalError::NewerFormat { found: 2 }.to_string(),
-        ] {
-            assert_eq!(FailureKind::of_text(&text), FailureKind::Newer, "{text}");
-        }
     }
 
     #[test]

@@ -3,13 +3,12 @@
 //! After a failed fsync the kernel may have dropped the dirty pages, so a second fsync can succeed although the data
 //! is gone. Nothing is retried: every operation after the first failure gets the same error, and the process exits.
 
+use std::error::Error;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
+use crate::failure;
 use crate::record::{FailureKind, RecordError};
-
-/// RocksDB's messages for a missing file.
-const GONE: [&str; 2] = ["No such file or directory", "does not exist (create_if_missing is false)"];
 
 /// Why a database of this node can no longer be used.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -23,6 +22,10 @@ pub enum StorageError {
         path: PathBuf,
         /// The error of RocksDB or the operating system.
         detail: String,
+        /// The meaning of that error for the data.
+        kind: FailureKind,
+        /// Whether a file was not found.
+        is_file_missing: bool,
     },
     /// A file of the database is damaged.
     #[error("{detail}")]
@@ -77,18 +80,34 @@ pub enum StorageError {
 }
 
 impl StorageError {
-    pub(super) fn failed(action: &'static str, path: &Path, error: &impl ToString) -> Self {
-        Self::Failed { action, path: path.to_owned(), detail: error.to_string() }
+    /// Describes and classifies the error of an operation.
+    pub fn failed(action: &'static str, path: &Path, error: &(dyn Error + 'static)) -> Self {
+        Self::Failed {
+            action,
+            path: path.to_owned(),
+            detail: error.to_string(),
+            kind: failure::kind_of(error),
+            is_file_missing: failure::is_file_missing(error),
+        }
     }
 
-    /// Classifies the error at startup.
+    /// Describes an operation that has met the data of a newer build.
+    pub fn newer(action: &'static str, path: &Path, detail: String) -> Self {
+        Self::Failed {
+            action,
+            path: path.to_owned(),
+            detail,
+            kind: FailureKind::Newer,
+            is_file_missing: false,
+        }
+    }
+
+    /// Classifies the error at startup. [`failure::kind_of`] does so for a running node.
     pub fn failure_kind(&self) -> FailureKind {
         match self {
             // The directory existed a moment ago, so the disk is mounted and the missing file is lost.
-            Self::Failed { detail, .. } if GONE.iter().any(|gone| detail.contains(gone)) => {
-                FailureKind::Damaged
-            }
-            Self::Failed { detail, .. } => FailureKind::of_text(detail),
+            Self::Failed { is_file_missing: true, .. } => FailureKind::Damaged,
+            Self::Failed { kind, .. } => *kind,
             Self::Record { source, .. } => source.failure_kind(),
             Self::Damaged { .. } | Self::Missing { .. } | Self::Reverted { .. } => FailureKind::Damaged,
             Self::NotNext { .. } | Self::Stopped { .. } => FailureKind::Nothing,
@@ -125,6 +144,8 @@ impl StickyError {
 
 #[cfg(test)]
 mod tests {
+    use std::error::Error;
+    use std::io;
     use std::path::Path;
 
     use super::{StickyError, StorageError};
@@ -134,7 +155,7 @@ mod tests {
     fn the_first_failure_stays() {
         let sticky_error = StickyError::default();
         assert_eq!(sticky_error.check(), Ok(()));
-        let first = StorageError::failed("flush", Path::new("/log"), &"input/output error");
+        let first = StorageError::failed("flush", Path::new("/log"), &io::Error::other("input/output error"));
         assert_eq!(sticky_error.fail(first.clone()), first);
         let second = StorageError::Stopped { path: "/log".into() };
         assert_eq!(sticky_error.fail(second), first);
@@ -143,20 +164,20 @@ mod tests {
 
     #[test]
     fn only_missing_or_corrupt_data_counts_as_damage() {
-        let failed = |detail: &str| StorageError::failed("open the state", Path::new("/state"), &detail);
+        let failed = |error: &(dyn Error + 'static)| {
+            StorageError::failed("open the state", Path::new("/state"), error)
+        };
+        let dir = tempfile::tempdir().unwrap();
+        let open = || rocksdb::DB::open(&rocksdb::Options::default(), dir.path()).unwrap_err();
+        let missing = open();
+        std::fs::write(dir.path().join("CURRENT"), "cut short").unwrap();
+        let corrupt = open();
         let record = |source| StorageError::Record { path: "/log".into(), source };
         for (error, failure_kind) in [
-            (failed("Corruption: block checksum mismatch in 000007.sst"), FailureKind::Damaged),
-            (
-                failed("Corruption: Can't access /000007.sst: IO error: Input/output error"),
-                FailureKind::Nothing,
-            ),
-            (failed("Corruption: IO error: No such file or directory: /000007.sst"), FailureKind::Damaged),
-            (
-                failed("Invalid argument: /CURRENT: does not exist (create_if_missing is false)"),
-                FailureKind::Damaged,
-            ),
-            (failed("IO error: No space left on device: While appending to file"), FailureKind::Nothing),
+            (failed(&missing), FailureKind::Damaged),
+            (failed(&corrupt), FailureKind::Damaged),
+            (failed(&io::Error::from(io::ErrorKind::NotFound)), FailureKind::Damaged),
+            (failed(&io::Error::from(io::ErrorKind::StorageFull)), FailureKind::Nothing),
             (record(RecordError::Damaged { what: "log entry", index: Some(7) }), FailureKind::Damaged),
             (record(RecordError::Newer { what: "log entry", found: 9, known: 1 }), FailureKind::Newer),
             (StorageError::Missing { path: "/log".into(), index: 7 }, FailureKind::Damaged),

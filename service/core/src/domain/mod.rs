@@ -79,7 +79,7 @@ pub use restore::{Lineage, RestoreKind};
 pub use settings::Settings;
 pub use tables::record::{FORMAT as ROW_FORMAT, carried_checksum};
 pub use tables::state_hash::{Recount, StateHash};
-pub use tables::table::{Changes, Fault, MemoryTables, Row, RowVisitor, Table, Tables};
+pub use tables::table::{Changes, FailureKind, Fault, MemoryTables, Row, RowVisitor, Table, Tables};
 pub use versions::is_version_row;
 pub use view::{
     ClaimState, ClaimView, ConfigAt, ConfigEntry, ConfigHistory, ConfigItem, ConfigQuery, ConfigVersionView,

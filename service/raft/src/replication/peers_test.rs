@@ -398,7 +398,7 @@ async fn an_entry_with_an_unknown_encryption_key_stops_the_node_without_a_verdic
         () = Box::pin(handle.clone().manage_encryption()) => unreachable!("it runs for the life of the node"),
     };
 
-    assert_eq!(FailureKind::of_text(&failure), FailureKind::KeyMissing);
-    assert!(failure.contains("abababababababab"), "{failure}");
+    assert_eq!(failure.kind, FailureKind::KeyMissing);
+    assert!(failure.message.contains("abababababababab"), "{failure}");
     handle.shutdown().await;
 }

@@ -159,7 +159,7 @@ pub fn bootstrap_restored(data: &DataDir, member: Member) -> Result<(), StartErr
     let state = StateDb::open(&data.current_state_dir()?)?.unlock(data.keys())?;
     let last_log_id = applied_row(|key| state.get(key))?.last_log_id;
     let membership = Membership::new(vec![BTreeSet::from([node])], BTreeMap::from([(node, member)]))
-        .map_err(|error| StartError::Consensus(error.to_string()))?;
+        .map_err(|error| StartError::Consensus(crate::ClassifiedError::of(&error)))?;
     let last_membership = StoredMembership::new(last_log_id, membership);
     put_applied_row(&state, &SnapshotMeta { last_log_id, last_membership })?;
     state.flush()?;

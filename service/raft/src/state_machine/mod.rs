@@ -441,11 +441,7 @@ fn check_no_newer_table(state: &StateDb) -> Result<(), StorageError> {
         if recount.is_newer() {
             let detail =
                 format!("table {} is newer than {known}, the last table that this build knows", key[0]);
-            return Err(StorageError::Failed {
-                action: "load the state",
-                path: state.path().to_owned(),
-                detail,
-            });
+            return Err(StorageError::newer("load the state", state.path(), detail));
         }
     }
     Ok(())

@@ -117,8 +117,6 @@ impl StateMachine {
     /// that the data directory points to.
     fn fail(&self, error: &io::Error) -> io::Error {
         let state = self.state.current();
-        let path = state.path().to_owned();
-        let detail = error.to_string();
-        state.sticky_error().fail(StorageError::Failed { action: "replace the state", path, detail }).into()
+        state.sticky_error().fail(StorageError::failed("replace the state", state.path(), error)).into()
     }
 }

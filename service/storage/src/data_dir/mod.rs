@@ -186,7 +186,7 @@ pub enum OpenError {
         source: io::Error,
     },
     /// An empty database could not be created.
-    #[error(transparent)]
+    #[error("{0}")]
     Create(#[from] StorageError),
 }
 

@@ -88,7 +88,7 @@ fn a_value_grows_by_45_bytes_unless_it_can_be_compressed_and_never_repeats() {
 fn a_changed_or_moved_value_is_damage_but_an_unknown_key_is_not() {
     let keys = database_keys(Database::State, ONES);
     let stored = encrypt(&keys, b"key", b"\x01value");
-    let kind = |error: EncryptionError| FailureKind::of_text(&error.to_string());
+    let kind = |error: EncryptionError| crate::failure::kind_of(&error);
     for bit in 0..stored.len() * 8 {
         let mut flipped = stored.clone();
         flipped[bit / 8] ^= 1 << (bit % 8);

@@ -17,19 +17,20 @@ pub use self::key_list::KeyList;
 pub use self::keys::Keys;
 use crate::wal_check::Database;
 
-/// Every error about a missing key has these words, because openraft preserves only the text of an error.
-pub(crate) const KEY_MISSING: &str = "the data needs the encryption key";
-
 /// The reason why rows cannot be encrypted or decrypted.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum EncryptionError {
-    #[error("{KEY_MISSING} {}, and the node has {}", join_keys(needed), join_keys(offered))]
+    #[error(
+        "the data needs the encryption key {}, and the node has {}",
+        join_keys(needed),
+        join_keys(offered)
+    )]
     KeyMissing { needed: Vec<KeyFingerprint>, offered: Vec<KeyFingerprint> },
     /// A row names a key that its database does not list. That is not proof of damage.
-    #[error("{KEY_MISSING} whose fingerprint begins with {0:08x}")]
+    #[error("the data needs the encryption key whose fingerprint begins with {0:08x}")]
     KeyUnlisted(u32),
-    /// It begins like RocksDB's errors for a wrong checksum, and has the same consequences.
+    /// It has the same consequences as a wrong checksum in RocksDB.
     #[error("Corruption: an encrypted row has a wrong authentication tag")]
     Damaged,
 }

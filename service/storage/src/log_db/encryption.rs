@@ -23,12 +23,13 @@ const ENCRYPTED_ENTRY: RecordKind = RecordKind { what: "log entry", version: 0x8
 
 /// Reads the list, and checks that the node has its keys. An unused log needs none.
 pub(super) fn load_keys(db: &DB, path: &Path, keys: &Keys) -> Result<DatabaseKeys, StorageError> {
-    let failed = |error: String| StorageError::failed("open the Raft log", path, &error);
-    let row = db.get(KEY_LIST_KEY).map_err(|error| failed(error.into()))?;
+    let failed =
+        |error: &(dyn std::error::Error + 'static)| StorageError::failed("open the Raft log", path, error);
+    let row = db.get(KEY_LIST_KEY).map_err(|error| failed(&error))?;
     let list = KeyList::decode(KEY_LIST_KEY, row)
         .map_err(|source| StorageError::Record { path: path.to_owned(), source })?;
-    if !is_unused(db).map_err(|error| failed(error.into()))? {
-        keys.require(list.keys()).map_err(|error| failed(error.to_string()))?;
+    if !is_unused(db).map_err(|error| failed(&error))? {
+        keys.require(list.keys()).map_err(|error| failed(&error))?;
     }
     Ok(DatabaseKeys::new(Database::Log, list, keys.clone()))
 }

@@ -88,7 +88,11 @@ impl LogDb {
         let detail = "another program deleted, truncated or replaced its write-ahead log (*.log); the content was \
                       saved from memory; keep log rotation and cleanup jobs out of the data directory, then \
                       restart the node";
-        log.sticky_error.fail(StorageError::failed("keep writing the Raft log", &log.path, &detail));
+        log.sticky_error.fail(StorageError::failed(
+            "keep writing the Raft log",
+            &log.path,
+            &std::io::Error::other(detail),
+        ));
     }
 
     /// Returns a file that cannot be recreated from memory, and that is missing or shorter than RocksDB wrote it.

@@ -481,7 +481,7 @@ impl SharedLog {
         self.watermark.lock()
     }
 
-    fn fail(&self, action: &'static str, error: &impl ToString) -> StorageError {
+    fn fail(&self, action: &'static str, error: &(dyn std::error::Error + 'static)) -> StorageError {
         self.sticky_error.fail(StorageError::failed(action, &self.path, error))
     }
 

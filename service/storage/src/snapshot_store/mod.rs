@@ -73,10 +73,10 @@ pub enum SnapshotError {
         path: PathBuf,
     },
     /// The state's database failed.
-    #[error(transparent)]
+    #[error("{0}")]
     State(#[from] StorageError),
     /// The data directory cannot be switched to the new state. Fatal: see [`DataDir::switch_state`].
-    #[error(transparent)]
+    #[error("{0}")]
     Switch(#[from] OpenError),
 }
 

@@ -26,9 +26,9 @@ const STEP_ROWS: u64 = 4_000;
 /// The reason why a row cannot be read.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum RowError {
-    #[error(transparent)]
+    #[error("{0}")]
     Database(#[from] rocksdb::Error),
-    #[error(transparent)]
+    #[error("{0}")]
     Encryption(#[from] EncryptionError),
 }
 

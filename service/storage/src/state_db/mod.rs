@@ -306,7 +306,7 @@ impl StateDb {
         self.dir.retire();
     }
 
-    fn fail(&self, action: &'static str, error: &impl ToString) -> StorageError {
+    fn fail(&self, action: &'static str, error: &(dyn std::error::Error + 'static)) -> StorageError {
         self.sticky_error.fail(StorageError::failed(action, self.path(), error))
     }
 }

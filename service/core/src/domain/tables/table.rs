@@ -276,6 +276,8 @@ pub enum Fault {
         table: Table,
         /// The storage error.
         reason: String,
+        /// Its meaning for the data.
+        kind: FailureKind,
     },
     /// A row's checksum or encoding is wrong.
     #[error("row {key} of table {table:?} is damaged: {what}")]
@@ -306,6 +308,20 @@ pub enum Fault {
         /// The highest level of this build.
         known: u32,
     },
+}
+
+/// The meaning of a storage failure for the data. Only damage justifies giving up a disk, and the operator replaces
+/// members on that basis.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub enum FailureKind {
+    /// The data is corrupt or missing.
+    Damaged,
+    /// A newer build wrote it.
+    Newer,
+    /// The data is encrypted with a key that the node lacks.
+    KeyMissing,
+    /// The data may be intact. The disk may be full, deny access, or be temporarily unavailable.
+    Nothing,
 }
 
 /// The writes of a batch: for each row its new value, or `None` if it is deleted.

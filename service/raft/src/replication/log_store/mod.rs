@@ -359,9 +359,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             }
             // A node that cannot apply an entry must not help to commit it.
             if let Err(fault) = codec::entry_level(&entry).check(supported_level()) {
-                let path = self.db.path().to_owned();
                 let detail = format!("{fault}; upgrade this node");
-                let error = StorageError::Failed { action: "append to the Raft log", path, detail };
+                let error = StorageError::newer("append to the Raft log", self.db.path(), detail);
                 let error = self.sticky_error().fail(error);
                 done(Err(error.clone()));
                 return Err(error.into());
