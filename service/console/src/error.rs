@@ -84,6 +84,8 @@ impl From<ServiceError> for ConsoleError {
             | ServiceError::Overloaded(detail)
             | ServiceError::OutcomeUnknown { detail, .. }
             | ServiceError::Cluster(_, detail) => unavailable(detail),
+            ServiceError::DiskFull => unavailable(ServiceError::DISK_FULL.to_owned()),
+            ServiceError::Standby => unavailable(ServiceError::STANDBY.to_owned()),
             ServiceError::NotBootstrapped => {
                 unavailable("This node does not belong to a cluster yet.".to_owned())
             }

@@ -122,8 +122,10 @@ impl From<ServiceError> for Status {
             ServiceError::Rejected(rejection) => (*rejection).into(),
             ServiceError::Denied(_) => Self::DENIED,
             ServiceError::Unauthenticated(_) => Self::INVALID_TOKEN,
-            _ if error.is_disk_full() => Self::NO_SPACE,
-            ServiceError::NoLeader(_) | ServiceError::NotBootstrapped => Self::NO_LEADER,
+            ServiceError::DiskFull => Self::NO_SPACE,
+            ServiceError::NoLeader(_) | ServiceError::Standby | ServiceError::NotBootstrapped => {
+                Self::NO_LEADER
+            }
             ServiceError::ShuttingDown(_) => Self::STOPPED,
             ServiceError::Overloaded(_) => Self::TOO_MANY_REQUESTS,
             ServiceError::DiskReserve => Self::NO_SPACE,

@@ -4,7 +4,7 @@ use holdfast_core::domain::{Fault, Rejection, Success};
 use holdfast_core::{Revision, access};
 use holdfast_raft::{ProposeError, ReadError};
 use holdfast_runtime::drain::Drain;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::auth::Denial;
 use crate::service::Violation;
@@ -13,18 +13,15 @@ pub(crate) type Result<T> = std::result::Result<T, ServiceError>;
 
 pub(crate) const REMOVED: &str = "this node was removed from its cluster and no longer serves requests; \
                                   nothing was changed; use another node";
-pub(crate) const STANDBY: &str = "this node is a standby, which serves only stale reads and watches; nothing was changed; \
-                                  use its primary";
 const WITHDRAWN: &str = "this node is out of service because its state differs from the quorum's; \
                          nothing was changed; use another node";
-const DISK_FULL: &str = "the disks are too full for this request; shorten the retention, delete fewer keys at once, or \
-                         expand the volumes; nothing was changed";
 const SHUTTING_DOWN: &str = "this node is shutting down; nothing was changed; retry on another node";
 
 /// The reason why an operation has no result. Only after [`Self::OutcomeUnknown`] may it have been applied.
 ///
-/// The leader sends it to the node that forwarded the operation, so add variants only at the end.
+/// The leader sends it to the node that forwarded the operation, so add variants only after the last one that serde does not skip.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(remote = "Self")]
 pub enum ServiceError {
     /// The state does not allow the operation.
     Rejected(Box<Rejection>),
@@ -80,6 +77,31 @@ pub enum ServiceError {
     InvalidSchema(String),
     /// The prefix has no schema.
     SchemaNotFound(String),
+    /// The disk reserve has no room for a release or a delete.
+    #[serde(skip)]
+    DiskFull,
+    /// The node is a standby, and the operation needs a leader.
+    #[serde(skip)]
+    Standby,
+}
+
+/// Nodes of earlier releases know a full disk and a standby only as [`ServiceError::NoLeader`] with a fixed text.
+impl Serialize for ServiceError {
+    #[expect(clippy::wildcard_enum_match_arm, reason = "every other variant is sent as it is")]
+    fn serialize<S: Serializer>(&self, serializer: S) -> std::result::Result<S::Ok, S::Error> {
+        match self {
+            Self::DiskFull => Self::serialize(&Self::no_leader(Self::DISK_FULL), serializer),
+            Self::Standby => Self::serialize(&Self::no_leader(Self::STANDBY), serializer),
+            _ => Self::serialize(self, serializer),
+        }
+    }
+}
+
+impl<'de> Deserialize<'de> for ServiceError {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> std::result::Result<Self, D::Error> {
+        let error = Self::deserialize(deserializer)?;
+        Ok(if let Self::NoLeader(detail) = error { Self::received_no_leader(detail) } else { error })
+    }
 }
 
 /// The reason why an administrative operation is not possible. Add variants only at the end.
@@ -116,6 +138,25 @@ pub enum ClusterRefusal {
 }
 
 impl ServiceError {
+    /// The text of [`Self::DiskFull`]. It is part of the peer protocol.
+    pub const DISK_FULL: &str = "the disks are too full for this request; shorten the retention, delete fewer keys at once, or \
+                                 expand the volumes; nothing was changed";
+    /// The text of [`Self::Standby`]. It is part of the peer protocol.
+    pub const STANDBY: &str = "this node is a standby, which serves only stale reads and watches; nothing was changed; \
+                               use its primary";
+
+    /// Returns the error that another node has sent as a lack of a leader.
+    pub fn received_no_leader(detail: String) -> Self {
+        // An earlier release may name a slow disk first.
+        if detail.ends_with(Self::DISK_FULL) {
+            Self::DiskFull
+        } else if detail == Self::STANDBY {
+            Self::Standby
+        } else {
+            Self::NoLeader(detail)
+        }
+    }
+
     /// Returns the error of a node that is stopping.
     pub fn shutting_down() -> Self {
         Self::ShuttingDown(SHUTTING_DOWN.to_owned())
@@ -159,7 +200,7 @@ impl ServiceError {
                     .to_owned(),
             ),
             ProposeError::DiskReserve => Self::DiskReserve,
-            ProposeError::DiskExhausted => Self::no_leader(DISK_FULL),
+            ProposeError::DiskExhausted => Self::DiskFull,
             ProposeError::LevelUnsupported(why) => {
                 Self::Cluster(ClusterRefusal::MembersLackLevel, format!("{why}; nothing was changed"))
             }
@@ -176,17 +217,6 @@ impl ServiceError {
                 Self::unknown(format!("{reason}; the write may or may not be applied: {next}"), replayable)
             }
         }
-    }
-
-    /// Returns whether the disk reserve had no room for a release or a delete. That has no variant, because nodes of earlier releases
-    /// must pass it on, and their clients must retry it.
-    pub fn is_disk_full(&self) -> bool {
-        matches!(self, Self::NoLeader(detail) if detail.ends_with(DISK_FULL))
-    }
-
-    /// Returns whether a standby has rejected a request that needs a leader.
-    pub fn is_standby(&self) -> bool {
-        matches!(self, Self::NoLeader(detail) if detail == STANDBY)
     }
 
     /// Returns whether the cluster is retired, which says nothing about an earlier attempt.
@@ -210,8 +240,7 @@ impl ServiceError {
                     | Rejection::TooManyTombstones { .. }
             )
         };
-        matches!(self, Self::Overloaded(_) | Self::DiskReserve)
-            || self.is_disk_full()
+        matches!(self, Self::Overloaded(_) | Self::DiskReserve | Self::DiskFull)
             || matches!(self, Self::Rejected(rejection) if is_limit(rejection))
     }
 }

@@ -7,8 +7,8 @@ use holdfast_node::service::{ClusterRefusal, ServiceError};
 
 pub(crate) fn of_error(error: &ServiceError) -> Option<&'static str> {
     Some(match error {
-        _ if error.is_disk_full() => "disk-full",
-        _ if error.is_standby() => "standby",
+        ServiceError::DiskFull => "disk-full",
+        ServiceError::Standby => "standby",
         ServiceError::SchemaNotFound(_) => "schema-not-found",
         ServiceError::InvalidSchema(_) => "invalid-schema",
         ServiceError::SchemaViolation(_) => "schema-violation",

@@ -94,6 +94,8 @@ impl From<ServiceError> for ApiError {
             ServiceError::Denied(denial) => unauthenticated(denial),
             ServiceError::Unauthenticated(detail) => unchanged(ErrorCode::Unauthenticated, &detail),
             ServiceError::NoLeader(detail) => no_leader(detail),
+            ServiceError::DiskFull => no_leader(ServiceError::DISK_FULL),
+            ServiceError::Standby => no_leader(ServiceError::STANDBY),
             ServiceError::ShuttingDown(detail) => retry_later(ErrorCode::ShuttingDown, detail),
             ServiceError::NotBootstrapped => not_bootstrapped(),
             ServiceError::Overloaded(detail) => overloaded(detail),

@@ -221,7 +221,7 @@ fn unsettled(response: &Response<Bytes>, repeats: bool) -> Option<ServiceError> 
     }
     let problem: Problem = serde_json::from_slice(response.body()).ok()?;
     match problem.code() {
-        ErrorCode::NoLeader => Some(ServiceError::NoLeader(problem.detail)),
+        ErrorCode::NoLeader => Some(ServiceError::received_no_leader(problem.detail)),
         ErrorCode::ShuttingDown => Some(ServiceError::ShuttingDown(problem.detail)),
         ErrorCode::OutcomeUnknown => Some(ServiceError::OutcomeUnknown {
             replayable: problem.replayable == Some(true),

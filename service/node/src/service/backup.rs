@@ -159,7 +159,7 @@ impl BackupReader<'_> {
             .map_err(|_| service.admission.reject(super::Limit::Backups))?;
         if !stale {
             match service.confirmed_revision(caller).await {
-                Err(error) if error.is_standby() => service.catch_up_with_primary().await?,
+                Err(ServiceError::Standby) => service.catch_up_with_primary().await?,
                 Err(error) if error.is_retired() => {
                     Box::pin(service.apply_committed_for_copy(caller)).await?
                 }

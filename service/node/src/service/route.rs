@@ -151,8 +151,8 @@ impl Service {
             let term = last_term.load(Ordering::Relaxed);
             let timeout = if let ServiceError::NoLeader(_)
             | ServiceError::ShuttingDown(_)
+            | ServiceError::Standby
             | ServiceError::Unsupported = error
-                && !error.is_disk_full()
             {
                 LEADER_TIMEOUT
             } else if let ServiceError::OutcomeUnknown { detail, .. } = &error {

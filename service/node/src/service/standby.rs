@@ -8,7 +8,6 @@ use holdfast_api::operating::StandbyView;
 use holdfast_core::NodeId;
 use holdfast_raft::EntryId;
 
-use crate::error::STANDBY;
 use crate::service::backup::backup_request;
 use crate::service::status::api_id;
 use crate::service::{BackupReader, Result, Revised, Service, ServiceError};
@@ -33,7 +32,7 @@ impl Service {
 
     /// Checks that this node is no standby.
     pub(super) fn check_is_member(&self) -> Result<()> {
-        if self.raft.is_standby() { Err(ServiceError::no_leader(STANDBY)) } else { Ok(()) }
+        if self.raft.is_standby() { Err(ServiceError::Standby) } else { Ok(()) }
     }
 
     /// Waits until this standby has every write that its primary acknowledged before this call.

@@ -79,3 +79,15 @@ async fn a_response_larger_than_a_frame_arrives_whole_and_leaves_nothing() {
     }
     assert!(received == response);
 }
+
+#[test]
+fn a_full_disk_and_a_standby_are_sent_as_earlier_releases_know_them() {
+    let full = "the disks are too full for this request; shorten the retention, delete fewer keys at once, or expand the \
+                volumes; nothing was changed";
+    let standby = "this node is a standby, which serves only stale reads and watches; nothing was changed; use its primary";
+    for (error, text) in [(ServiceError::DiskFull, full), (ServiceError::Standby, standby)] {
+        let released = encode(&(3_u8, text));
+        assert_eq!(encode(&error), released);
+        assert_eq!(postcard::from_bytes(&released), Ok(error));
+    }
+}
