@@ -8,7 +8,7 @@ use std::io::{self, ErrorKind, Seek, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{Advice, CWD, FlockOperation, OFlags, RenameFlags};
+use rustix::fs::{CWD, FlockOperation, OFlags, RenameFlags};
 use rustix::io::Errno;
 
 /// The error message for a target that may not be replaced.
@@ -56,7 +56,8 @@ impl Draft {
     pub fn read_back(&mut self) -> io::Result<&File> {
         self.file.sync_all()?;
         // Drop the page cache for the file. If the kernel keeps it, that is no reason to fail.
-        let _ = rustix::fs::fadvise(&self.file, 0, None, Advice::DontNeed);
+        #[cfg(not(target_vendor = "apple"))]
+        let _ = rustix::fs::fadvise(&self.file, 0, None, rustix::fs::Advice::DontNeed);
         self.file.rewind()?;
         Ok(&self.file)
     }
@@ -72,7 +73,7 @@ impl Draft {
         } else {
             match rustix::fs::renameat_with(CWD, &self.path, CWD, &self.target, RenameFlags::NOREPLACE) {
                 // Not every file system supports `RENAME_NOREPLACE`.
-                Err(Errno::INVAL | Errno::NOSYS) => {
+                Err(Errno::INVAL | Errno::NOSYS | Errno::NOTSUP) => {
                     check_target(&self.target, false)?;
                     fs::rename(&self.path, &self.target)?;
                 }

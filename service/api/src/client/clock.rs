@@ -47,16 +47,21 @@ pub trait LeaseClock: Debug + Send + Sync + 'static {
 }
 
 /// The default [`LeaseClock`]: `CLOCK_BOOTTIME`, which is monotonic and keeps running during a system
-/// suspend.
+/// suspend. On macOS, `CLOCK_MONOTONIC` does that.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct BootClock;
+
+#[cfg(not(target_vendor = "apple"))]
+const BOOT_CLOCK: ClockId = ClockId::Boottime;
+#[cfg(target_vendor = "apple")]
+const BOOT_CLOCK: ClockId = ClockId::Monotonic;
 
 /// Tokio's timers stop during a suspend, so a sleep checks the clock at least this often.
 const SLEEP_SLICE_MAX: Duration = Duration::from_millis(500);
 
 impl LeaseClock for BootClock {
     fn now(&self) -> LeaseTime {
-        let time = clock_gettime(ClockId::Boottime);
+        let time = clock_gettime(BOOT_CLOCK);
         let seconds = u64::try_from(time.tv_sec).expect("the time since boot is not negative");
         let nanos = u32::try_from(time.tv_nsec).expect("a nanosecond part is below 10^9");
         LeaseTime(Duration::new(seconds, nanos))
