@@ -10,6 +10,7 @@ use k8s_openapi::api::core::v1::ObjectReference;
 use parking_lot::Mutex;
 
 use crate::cluster::children::Monitor;
+use crate::cluster::effects::UnusedNamespaces;
 use crate::cluster::events::{ClusterEvent, EventPublisher};
 use crate::cluster::plan::{Blocked, Step};
 use crate::kubernetes::CapabilityCache;
@@ -55,6 +56,8 @@ pub(super) struct ReconcileMemory {
     warnings: HashMap<String, Instant>,
     /// A copy of the last valid spec, because `kubectl replace` drops the annotation that holds it.
     pub(super) last_valid: Option<HoldfastClusterSpec>,
+    /// The namespaces that an edit may replace, because the last reconcile found that their APIs serve no clients.
+    pub(super) unused_namespaces: UnusedNamespaces,
 }
 
 /// The in-memory state of all clusters, by namespace and name.

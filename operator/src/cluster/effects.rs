@@ -1,5 +1,8 @@
 //! Finds the fields of a valid spec that have no effect on this cluster, or a harmful one.
 
+use std::collections::BTreeMap;
+
+use holdfast_api::cluster::MemberProblem;
 use holdfast_crds::cluster::SecurityMode;
 use holdfast_crds::{HoldfastCluster, HoldfastClusterSpec, HoldfastClusterStatus};
 use jiff::Timestamp;
@@ -22,6 +25,21 @@ pub(crate) fn api_namespaces(spec: &HoldfastClusterSpec) -> [(&'static str, Opti
     ]
 }
 
+/// The APIs that serve no clients, each with its namespace.
+pub(crate) type UnusedNamespaces = BTreeMap<&'static str, String>;
+
+/// Finds them in the refusals of members that run with `spec`. Members before 0.4.0 do not name the namespace.
+pub(crate) fn unused_namespaces(
+    spec: &HoldfastClusterSpec,
+    refusals: &BTreeMap<String, MemberProblem>,
+) -> UnusedNamespaces {
+    let unused = api_namespaces(spec).into_iter().filter_map(|(api, configured)| {
+        let namespace = refusals.get(api)?.namespace.as_deref().or(configured)?;
+        Some((api, namespace.to_owned()))
+    });
+    unused.collect()
+}
+
 /// Returns the names and the definitions of the variables that apply only to the bootstrap of an empty cluster.
 fn bootstrap_variables(spec: &HoldfastClusterSpec) -> impl Iterator<Item = (&str, &Value)> {
     let containers = spec.pod_template.spec.iter().filter_map(|pod| pod["containers"].as_array()).flatten();
@@ -31,7 +49,11 @@ fn bootstrap_variables(spec: &HoldfastClusterSpec) -> impl Iterator<Item = (&str
 }
 
 /// Returns the changes since the `earlier` spec that a bootstrapped cluster cannot follow.
-pub(crate) fn refused_edits(cluster: &HoldfastCluster, earlier: &HoldfastClusterSpec) -> Vec<InvalidSpec> {
+pub(crate) fn refused_edits(
+    cluster: &HoldfastCluster,
+    earlier: &HoldfastClusterSpec,
+    unused: &UnusedNamespaces,
+) -> Vec<InvalidSpec> {
     let mut faults = Vec::new();
     let Some(status) = cluster.status.as_ref().filter(|status| status.cluster_id.is_some()) else {
         return faults;
@@ -46,8 +68,7 @@ pub(crate) fn refused_edits(cluster: &HoldfastCluster, earlier: &HoldfastCluster
     let served = if is_updated { api_namespaces(earlier).map(|(_, namespace)| namespace) } else { named };
     for (old, (api, new)) in served.into_iter().zip(api_namespaces(&cluster.spec)) {
         let Some((old, new)) = old.zip(new) else { continue };
-        let refusal = format!("clients from the namespace {old}:");
-        let is_unused = status.plan.blocked_by.iter().any(|blocked| blocked.reason.contains(&refusal));
+        let is_unused = unused.get(api).is_some_and(|namespace| namespace == old);
         if old != new && !is_unused {
             let reason = format!(
                 "clients have their data and their locks in {old}, and would not find them in {new}; to switch all the \
@@ -103,7 +124,9 @@ mod tests {
     use holdfast_crds::HoldfastCluster;
     use serde_json::{Value, json};
 
-    use super::{image_too_old, refused_edits, report_variables};
+    use super::{
+        MemberProblem, UnusedNamespaces, image_too_old, refused_edits, report_variables, unused_namespaces,
+    };
     use crate::fixtures::at;
 
     fn cluster(spec: &Value, status: &Value) -> HoldfastCluster {
@@ -120,15 +143,11 @@ mod tests {
         let api =
             |name: &str, enabled, namespace| json!({ name: { "enabled": enabled, "namespace": namespace } });
         let running = json!({ "clusterId": "c" });
-        let reason = "prod-0 serves no etcd clients from the namespace a: it does not exist";
-        let blocked = json!([{ "guard": "ApiUnavailable", "reason": reason, "since": at(0) }]);
-        let refusing = json!({ "clusterId": "c", "plan": { "blockedBy": blocked } });
         let pending = json!({ "type": "MembersUpToDate", "status": "False", "reason": "UpdatePending", "message": "", "lastTransitionTime": at(0) });
         let rolling = json!({ "clusterId": "c", "conditions": [pending] });
         for (old, new, status, faults) in [
             (api("zookeeper", true, "a"), api("zookeeper", true, "b"), &running, 1),
             (api("etcd", true, "a"), api("etcd", true, "b"), &running, 1),
-            (api("etcd", true, "a"), api("etcd", true, "b"), &refusing, 0),
             (api("etcd", true, "a"), api("etcd", true, "b"), &json!({}), 0),
             (api("etcd", true, "a"), api("etcd", false, "b"), &running, 0),
             (api("etcd", false, "a"), api("etcd", true, "b"), &running, 0),
@@ -138,8 +157,32 @@ mod tests {
             (with_versions("1"), with_versions("1"), &running, 0),
             (with_versions("1"), json!({}), &running, 0),
         ] {
-            let found = refused_edits(&cluster(&new, status), &cluster(&old, status).spec);
+            let found =
+                refused_edits(&cluster(&new, status), &cluster(&old, status).spec, &UnusedNamespaces::new());
             assert_eq!(found.len(), faults, "{old} to {new} with {status}");
+        }
+    }
+
+    #[test]
+    fn only_an_api_that_serves_no_clients_may_leave_its_namespace() {
+        let serving = |namespace| {
+            cluster(
+                &json!({ "zookeeper": { "enabled": true, "namespace": namespace } }),
+                &json!({ "clusterId": "c" }),
+            )
+        };
+        let earlier = serving("a").spec;
+        for (api, namespace, faults) in [
+            ("zookeeper", Some("a"), 0),
+            ("zookeeper", None, 0),
+            ("zookeeper", Some("c"), 1),
+            ("etcd", Some("a"), 1),
+        ] {
+            let problem =
+                json!({ "id": "0000000000000001", "cause": api, "detail": "", "namespace": namespace });
+            let problem: MemberProblem = serde_json::from_value(problem).unwrap();
+            let unused = unused_namespaces(&earlier, &[(api.to_owned(), problem)].into());
+            assert_eq!(refused_edits(&serving("b"), &earlier, &unused).len(), faults, "{api} {namespace:?}");
         }
     }
 

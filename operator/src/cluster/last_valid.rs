@@ -14,7 +14,7 @@ use serde_json::json;
 
 use crate::cluster::build::pod_template;
 use crate::cluster::desired::Desired;
-use crate::cluster::effects::refused_edits;
+use crate::cluster::effects::{UnusedNamespaces, refused_edits};
 use crate::cluster::validate::{InvalidSpec, validate};
 use crate::kubernetes::{CallError, failed, patch_params};
 
@@ -50,13 +50,14 @@ pub(crate) async fn in_effect(
     kube: &kube::Client,
     cluster: &HoldfastCluster,
     last: Option<HoldfastClusterSpec>,
+    unused: &UnusedNamespaces,
     image: &ImageSpec,
 ) -> Result<Result<InEffect, Vec<InvalidSpec>>, CallError> {
     let earlier = last.filter(|last| *last != cluster.spec).and_then(|spec| {
         let desired = validate(&HoldfastCluster { spec: spec.clone(), ..cluster.clone() }, image).ok()?;
         Some((spec, desired))
     });
-    let refused = earlier.as_ref().map(|(spec, _)| refused_edits(cluster, spec)).unwrap_or_default();
+    let refused = earlier.as_ref().map(|(spec, _)| refused_edits(cluster, spec, unused)).unwrap_or_default();
     let faults = match validate(cluster, image) {
         Ok(desired) if !desired.is_deleting && !refused.is_empty() => refused,
         Ok(desired) => {

@@ -197,13 +197,16 @@ pub struct MemberProblem {
     pub cause: String,
     /// Human-readable description that follows the member's name.
     pub detail: String,
+    /// For the causes `etcd` and `zookeeper`, the namespace that the port would serve. Absent before 0.4.0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub namespace: Option<String>,
 }
 
 impl MemberProblem {
     /// Creates a problem from its fields.
     #[must_use]
     pub const fn new(id: NodeId, cause: String, detail: String) -> Self {
-        Self { id, cause, detail }
+        Self { id, cause, detail, namespace: None }
     }
 }
 

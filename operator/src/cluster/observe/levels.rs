@@ -51,8 +51,8 @@ pub(crate) struct ClusterLevels {
     pub(crate) level: Option<u32>,
     /// A description of each stalled member.
     pub(crate) stalls: Vec<String>,
-    /// For each API, why the first member that refuses all its clients does so.
-    pub(crate) refusals: BTreeMap<String, String>,
+    /// For each API, the problem of the first member that refuses all its clients. Its detail starts with the pod.
+    pub(crate) refusals: BTreeMap<String, MemberProblem>,
     versions: BTreeMap<NodeId, String>,
     supported: BTreeMap<NodeId, u32>,
 }
@@ -66,7 +66,9 @@ impl ClusterLevels {
         let describe = |problem: &MemberProblem| format!("{pod} {}", problem.detail);
         self.stalls.extend(with_cause(&["disk", "apply", "commit", "replication"]).next().map(describe));
         for problem in with_cause(&["etcd", "zookeeper"]) {
-            self.refusals.entry(problem.cause.clone()).or_insert_with(|| describe(problem));
+            let mut refusal = problem.clone();
+            refusal.detail = describe(problem);
+            self.refusals.entry(problem.cause.clone()).or_insert(refusal);
         }
     }
 

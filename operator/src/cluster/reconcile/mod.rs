@@ -111,7 +111,8 @@ pub(crate) async fn reconcile(
     }
     let remembered = || context.memories.with(&cluster.object_ref(&()), |memory| memory.last_valid.clone());
     let last = last_valid::recorded(&cluster).or_else(remembered);
-    match Box::pin(last_valid::in_effect(&context.kube, &cluster, last, &context.image)).await? {
+    let unused = context.memories.with(&cluster.object_ref(&()), |memory| memory.unused_namespaces.clone());
+    match Box::pin(last_valid::in_effect(&context.kube, &cluster, last, &unused, &context.image)).await? {
         Ok(in_effect) => Box::pin(ClusterReconciler::new(context, cluster, in_effect).run()).await.map(Some),
         Err(faults) => {
             invalid::report(context, &cluster, &faults).await?;
@@ -249,13 +250,16 @@ impl<'a> ClusterReconciler<'a> {
 
     /// Adds the guards of the APIs that serve no clients, once the members run with the spec.
     fn with_apis(&mut self, mut plan: Plan, observed: &Observed, levels: &ClusterLevels) -> Plan {
+        let mut unused = effects::UnusedNamespaces::new();
         if plan.decision == Decision::Done {
+            unused = effects::unused_namespaces(&self.cluster.spec, &levels.refusals);
             self.stalls.extend(effects::image_too_old(&self.cluster.spec, &observed.status));
-            for reason in levels.refusals.values() {
-                self.stalls.push(stalls::api(reason.clone(), &self.desired, observed, self.now));
+            for refusal in levels.refusals.values() {
+                self.stalls.push(stalls::api(refusal.detail.clone(), &self.desired, observed, self.now));
                 plan.look_again = plan.look_again.min(REQUEUE_REJECTED);
             }
         }
+        self.context.memories.with(&self.reference, |memory| memory.unused_namespaces = unused);
         plan
     }
 

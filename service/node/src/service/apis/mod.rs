@@ -147,7 +147,9 @@ impl Service {
                 if let Some(reason) = reported.or_else(|| self.namespace_obstacle(api, &namespace)) {
                     let detail =
                         format!("serves no {} clients from the namespace {namespace}: {reason}", api.name());
-                    problems.push(MemberProblem::new(api_id(node), api.cause().to_owned(), detail));
+                    let mut problem = MemberProblem::new(api_id(node), api.cause().to_owned(), detail);
+                    problem.namespace = Some(namespace.to_string());
+                    problems.push(problem);
                 }
             }
         }
