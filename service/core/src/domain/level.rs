@@ -14,7 +14,7 @@ use crate::domain::{Command, Compare, DeleteConfig, Fault, HistoryCommand, PutCo
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Level(pub u32);
 
-/// The highest level that this build supports.
+/// The highest level that this build supports. It is released, and so frozen: a new command or a new result of apply needs the next one.
 pub const LEVEL: Level = Level::HOLDS;
 
 impl Level {
