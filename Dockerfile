@@ -6,14 +6,14 @@ FROM rust:1.89-bookworm AS build
 RUN apt-get update && apt-get install -y --no-install-recommends libclang-dev && rm -rf /var/lib/apt/lists/*
 WORKDIR /source
 COPY Cargo.toml Cargo.lock README.md ./
-COPY .cargo .cargo
+COPY .ci/as-shipped .ci/unity-c++ .ci/
 COPY crds crds
 COPY docs docs
 COPY operator operator
 COPY service service
 COPY tests tests
 ARG HOLDFAST_COMMIT=unknown
-RUN cargo build --release --locked --package holdfast --package holdfast-operator
+RUN .ci/as-shipped -- cargo build --release --locked --package holdfast --package holdfast-operator
 
 FROM debian:bookworm-slim
 COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/

@@ -1,23 +1,35 @@
-# Entry points for people and for CI. `.ci/in-build-env` installs what the build needs when it is missing, and sets
-# the environment that all builds share, so that RocksDB compiles once for all of them.
+# Entry points for people and for CI. After `make setup`, which every build calls, plain `cargo` commands work too.
 
 SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
 
-IN_ENV := .ci/in-build-env
-# All commands select the whole workspace: a smaller selection can change the features of shared dependencies, and
-# so compile them again.
-SELECTION := --workspace --locked
-SIM := $(IN_ENV) .ci/run-sim $(if $(FOCUS),--focus='$(FOCUS)')
+# Some runners have no HOME.
+export HOME ?= $(shell getent passwd "$$(id -u)" | cut -d: -f6)
+export PATH := $(PATH):$(HOME)/.cargo/bin
+export CARGO_TARGET_DIR ?= $(CURDIR)/target
+# The tests use this checkout's build.
+unexport HOLDFAST_BIN
 
-.PHONY: bench dist e2e e2e-kind help image manual pgo release-build run schemathesis sim soak soak-status test test-ecosystem verify verify-rust
+# A smaller selection than the default packages can change the features of shared dependencies, and so compile them again.
+SELECTION := --workspace --locked
+SIM := .ci/run-sim $(if $(FOCUS),--focus='$(FOCUS)')
+# Every test notes here which responses it saw. Together they must have seen all that the OpenAPI document has.
+LEDGER := $(abspath $(CARGO_TARGET_DIR))/ledger
+COMMA := ,
+
+BUILDING := bench dist e2e e2e-if-changed e2e-kind image pgo release-build run schemathesis sim soak test test-all test-ecosystem verify
+.PHONY: $(BUILDING) help manual setup soak-status verify-rust
+$(BUILDING): setup
 
 help:
 	@echo 'make run           Build, and run a three-node cluster on this machine until Ctrl-C.'
-	@echo 'make test          Run the short tests that need no browser, database or Kubernetes.'
-	@echo '                   TESTS=rest::locks,unit/holdfast_raft runs those whose names start that way.'
+	@echo 'make setup         Install what a build needs, and configure Cargo. The other targets call it.'
+	@echo 'make test          Run cargo test: the tests that need no root, speed or outside program.'
+	@echo '                   TESTS=rest::locks,watch:: runs those whose names contain one of these texts.'
+	@echo 'make test-all      Also run the tests of faults and load, and a short simulation, on an optimized server.'
+	@echo '                   TESTS=disks:: selects from all tests, those of the ecosystem and the soak too.'
 	@echo 'make test-ecosystem'
 	@echo '                   Run the tests with Chromium, the clients, Patroni, S3, Prometheus and nginx.'
 	@echo '                   CHANGED=1 skips those that have passed here with the same files.'
@@ -41,22 +53,37 @@ help:
 	@echo '                   measure the tables of the documentation. QUICK=1 builds incrementally, to measure a change.'
 	@echo 'make schemathesis  Fuzz the REST API against its OpenAPI document for ten minutes, or for SECONDS=60.'
 	@echo
-	@echo 'After any change, run make verify test. In addition, after a change of'
+	@echo 'After any change, run make verify test-all. In addition, after a change of'
 	@echo '  Raft or storage                      make sim, and make soak PARTS=raft,storage'
 	@echo '  a stored format or a peer message    make soak PARTS=upgrade'
 	@echo '  an API, a client or the console      make test-ecosystem CHANGED=1'
 	@echo '  the operator or the chart            make e2e'
 	@echo 'docs/internals/development.md has the whole table.'
 
+setup:
+	@.ci/setup
+
 run:
-	@$(IN_ENV) .ci/build-to-run $(SELECTION) --bin holdfast
+	cargo build --locked --bin holdfast
 	@.ci/run-holdfast dev --data-dir .holdfast
 
+# More threads than cores, because most black-box tests wait for timers.
+test: export RUST_TEST_THREADS ?= $(shell echo $$(($$(nproc) * 2)))
 test:
-	@$(IN_ENV) .ci/run-tests test --only='$(TESTS)'
+	@rm -rf '$(LEDGER)'
+	@mkdir -p '$(LEDGER)'
+	HOLDFAST_LEDGER='$(LEDGER)' cargo test --locked --no-fail-fast -- $(subst $(COMMA), ,$(TESTS))
+
+ifeq ($(TESTS),)
+test-all: test
+	@HOLDFAST_LEDGER='$(LEDGER)' .ci/run-tests rest
+else
+test-all:
+	@.ci/run-tests only $(subst $(COMMA), ,$(TESTS))
+endif
 
 test-ecosystem:
-	@$(IN_ENV) .ci/run-tests ecosystem $(if $(filter 1,$(CHANGED)),--changed)
+	@.ci/run-tests ecosystem $(if $(filter 1,$(CHANGED)),--changed)
 
 sim:
 ifneq ($(SEED),)
@@ -69,58 +96,63 @@ endif
 
 bench:
 ifeq ($(QUICK),1)
-	@$(IN_ENV) env BENCH_PROFILE=quick .ci/run-bench $(BENCH)
+	@BENCH_PROFILE=quick .ci/run-bench $(BENCH)
 else
 	@.ci/build-release holdfast
-	@$(IN_ENV) .ci/run-bench $(BENCH)
+	@.ci/run-bench $(BENCH)
 endif
 
 image:
 ifeq ($(PROFILE),release)
 	@$(MAKE) --no-print-directory release-build
+	@.ci/make-image $(or $(TAG),dev) '$(CARGO_TARGET_DIR)'/release/{holdfast,holdfast-operator}
 else
-	@$(IN_ENV) .ci/build $(SELECTION) --bin holdfast --bin holdfast-operator
+	@cargo build $(SELECTION) --profile optimized --bin holdfast
+	@cargo build $(SELECTION) --bin holdfast-operator
+	@.ci/make-image $(or $(TAG),dev) '$(CARGO_TARGET_DIR)'/{optimized/holdfast,debug/holdfast-operator}
 endif
-	@$(IN_ENV) env PROFILE=$(PROFILE) .ci/make-image $(TAG)
 
 pgo:
-	@$(IN_ENV) .ci/make-pgo-profile --refresh
+	@.ci/make-pgo-profile --refresh
 
 release-build:
 	@.ci/build-release holdfast holdfast-operator
 
 dist: release-build
-	@env HOLDFAST_ROCKSDB=source $(IN_ENV) .ci/make-dist
+	@.ci/make-dist
 
 manual:
 	@.ci/make-manual
 
 schemathesis:
-	@$(IN_ENV) .ci/build $(SELECTION) --bin holdfast
-	@$(IN_ENV) .ci/run-schemathesis $(SECONDS)
+	@cargo build $(SELECTION) --bin holdfast
+	@.ci/run-schemathesis $(SECONDS)
 
 e2e:
-	@$(IN_ENV) .ci/run-e2e $(SELECTION)
+	@.ci/run-e2e $(SELECTION)
+
+e2e-if-changed:
+	@.ci/run-tests smoke-if-changed
 
 e2e-kind:
-	@$(IN_ENV) .ci/run-e2e --kind $(SELECTION)
+	@.ci/run-e2e --kind $(SELECTION)
 
 soak:
-	@$(IN_ENV) .ci/run-tests soak --parts='$(PARTS)' $(if $(MINUTES),--minutes='$(MINUTES)')
+	@.ci/run-tests soak --parts='$(PARTS)' $(if $(MINUTES),--minutes='$(MINUTES)')
 
 soak-status:
 	@.ci/run-tests soak-status
 
 verify:
-	@$(IN_ENV) cargo fmt --all --check
+	@cargo fmt --all --check
 	@.ci/check-dependencies licenses bans sources
 	@# An incremental build often leaves a core idle. This is a pipeline, because Ctrl-C does not reach background jobs.
 	@nice .ci/check-scripts >&2 | $(MAKE) --no-print-directory verify-rust
-	@$(IN_ENV) .ci/check-crds $(SELECTION)
-	@$(IN_ENV) sh -c '"$$(.ci/tools/get-chart-tools)/python" .ci/make-reference "$$CARGO_TARGET_DIR/debug"'
+	@.ci/check-crds $(SELECTION)
+	@"$$(.ci/tools/get-chart-tools)/python" .ci/make-reference "$$CARGO_TARGET_DIR/debug"
 	@.ci/check-chart
 
 verify-rust:
-	@$(IN_ENV) cargo clippy $(SELECTION) --all-targets -- -D warnings
-	@$(IN_ENV) env RUSTDOCFLAGS='-D warnings' cargo doc -p holdfast-api -p holdfast-crds --all-features --locked --no-deps --document-private-items
-	@$(IN_ENV) .ci/build $(SELECTION) --bins --examples
+	@cargo clippy $(SELECTION) --all-targets -- -D warnings
+	@RUSTDOCFLAGS='-D warnings' cargo doc -p holdfast-api -p holdfast-crds --all-features --locked --no-deps --document-private-items
+	@cargo build $(SELECTION) --bins

@@ -1,79 +1,53 @@
-"""The commands behind `make test`, `make test-ecosystem`, `make soak` and `make soak-status`."""
+"""The commands behind `make test-all`, `make test-ecosystem`, `make soak` and `make soak-status`."""
 
 import argparse
-import contextlib
 import math
 import os
 import signal
 import subprocess
 import sys
-import tempfile
-import time
 from pathlib import Path
 
-from checks import ROOT, report, soak
-from checks.background import Background
-from checks.budgets import load_budgets, seconds_by_module
+from checks import report, soak
 from checks.ecosystem import Group, install_tools, load_groups
+from checks.nextest import list_tests, run_tests
 from checks.processes import run_command
-from checks.runner import BUILD_SECONDS, Run, Test, build_tests
 
-# The deadlines of the short forms, without the build.
-RUN_SECONDS = 25 * 60
-TEST_SECONDS = 3 * 60
-# The checks of `make test` that run beside the tests.
-BACKGROUND = (
+# What `make test-all` runs after the tests.
+CHECKS = (
+    '"$CARGO_TARGET_DIR/debug/holdfast-ledger" "$HOLDFAST_LEDGER"',
+    "python3 -B -m unittest discover --buffer -s .ci",
     ".ci/run-sim sweep --first 24 --seeds 12 --repeat-every 8 --all-commands",
     ".ci/run-sim sweep --first 6 --seeds 2 --repeat-every 1 --focus slow-election",
     ".ci/run-sim sweep --first 2 --seeds 1 --focus deaf-leader",
     ".ci/run-sim bugs --first 3 --seeds 10 answer-before-fsync guard-before-propose",
-    "cargo test --workspace --locked --doc",
 )
-# The development build, because an optimized one would compile everything a second time.
-BACKGROUND_ENV = {"SIM_PROFILE": "dev", "HOLDFAST_SIM_TIMEOUT": str(RUN_SECONDS)}
+# The simulation's own profile would compile everything once more.
+CHECKS_ENV = {"SIM_PROFILE": "optimized", "HOLDFAST_SIM_TIMEOUT": "1500"}
 
 
-def run_short(tests: list[Test], env: dict[str, str]) -> Run:
+def test_only(texts: list[str]) -> bool:
+    known = list_tests("soak")
+    if unknown := [text for text in texts if not any(text in str(test) for test in known)]:
+        sys.exit(f"no test's name contains {', '.join(unknown)}; try one like disks::full or unit/holdfast_raft")
+    tests = [test for test in known if any(text in str(test) for text in texts)]
     install_tools(tests)
-    run = Run(time.monotonic() + RUN_SECONDS, TEST_SECONDS, env)
-    run.run(tests)
-    return run
+    results = run_tests(tests)
+    report.summarize(results)
+    return not results.failures()
 
 
-def test_only(prefixes: list[str]) -> bool:
-    tests = build_tests()
-    if unknown := [prefix for prefix in prefixes if not any(str(test).startswith(prefix) for test in tests)]:
-        sys.exit(f"no test's name starts with {', '.join(unknown)}; try one like rest::locks or unit/holdfast_raft")
-    run = run_short([test for test in tests if str(test).startswith(tuple(prefixes))], {})
-    report.summarize(run)
-    return not run.failures()
-
-
-def test_all() -> bool:
-    began = time.monotonic()
-    tests = build_tests()
-    print(f"built after {time.monotonic() - began:.0f} s")
-    budgets = load_budgets()
-    slowdown = budgets.slowdown()
-    elsewhere = (*budgets.soak_only, *(prefix for group in load_groups().values() for prefix in group.tests))
-    background = Background(BACKGROUND, time.monotonic() + RUN_SECONDS, BACKGROUND_ENV)
-    # Every process notes here which responses it saw. Together they must have seen all that the OpenAPI document has.
-    with contextlib.closing(background), tempfile.TemporaryDirectory() as ledger:
-        run = run_short([test for test in tests if not str(test).startswith(elsewhere)], {"HOLDFAST_LEDGER": ledger})
-        env = {"HOLDFAST_LEDGER": ledger, "CARGO_MANIFEST_DIR": str(ROOT / "tests")}
-        run.errors += run_command('"$CARGO_TARGET_DIR/debug/holdfast-ledger" "$HOLDFAST_LEDGER"', run.deadline, env)
-        run.errors += run_command("python3 -B -m unittest discover --buffer -s .ci", run.deadline)
-        errors, cpu_seconds = background.finish()
-    run.errors += errors
-    # Like the others, this budget is for two cores.
-    used = {**seconds_by_module(run), "background": cpu_seconds / 2}
-    run.errors += report.never_built(tests)
-    # The load of a shared machine changes.
-    slowdown = max(slowdown, budgets.slowdown())
-    print(*budgets.overruns(used, slowdown), sep="\n")
-    run.errors += budgets.errors(used, slowdown)
-    report.summarize(run)
-    return not run.failures()
+def test_rest() -> bool:
+    """Runs what neither `cargo test`, nor the ecosystem tests, nor only the soak runs."""
+    groups = load_groups().values()
+    tests = [test for test in list_tests("short") if not test.is_default and not any(group.has(test) for group in groups)]
+    install_tools(tests)
+    results = run_tests(tests, "short")
+    results.errors += report.never_built(list_tests())
+    for command in CHECKS:
+        results.errors += run_command(command, CHECKS_ENV)
+    report.summarize(results)
+    return not results.failures()
 
 
 def is_unchanged(group: Group, stamp: Path) -> bool:
@@ -88,22 +62,20 @@ def test_ecosystem(only_changed: bool) -> bool:
         return True
     for _, stamp in due:
         stamp.unlink(missing_ok=True)
-    run = run_short([test for test in build_tests() if any(group.has(test) for group, _ in due)], {})
+    tests = [test for test in list_tests() if any(group.has(test) for group, _ in due)]
+    install_tools(tests)
+    results = run_tests(tests, "short")
     for group, stamp in due:
-        if (
-            not run.errors
-            and not run.skipped
-            and all(result.outcome == "ok" for test, result in run.results.items() if group.has(test))
-        ):
+        if not results.errors and not any(map(group.has, results.failed + results.skipped)):
             stamp.touch()
-    report.summarize(run)
-    return not run.failures()
+    report.summarize(results)
+    return not results.failures()
 
 
 def smoke_if_changed() -> bool:
     group = load_groups()["smoke"]
     stamp = group.stamp()
-    if not is_unchanged(group, stamp) and not run_command("make e2e SUITES=smoke STEPS=", time.monotonic() + BUILD_SECONDS):
+    if not is_unchanged(group, stamp) and not run_command("make e2e SUITES=smoke STEPS="):
         stamp.touch()
     return stamp.exists()
 
@@ -111,7 +83,8 @@ def smoke_if_changed() -> bool:
 def main() -> bool:
     parser = argparse.ArgumentParser(prog=".ci/run-tests", description=__doc__)
     commands = parser.add_subparsers(dest="command", required=True)
-    commands.add_parser("test").add_argument("--only", default="", help="prefixes of test names, separated by commas")
+    commands.add_parser("rest")
+    commands.add_parser("only").add_argument("texts", nargs="+", help="parts of test names")
     commands.add_parser("ecosystem").add_argument("--changed", action="store_true")
     commands.add_parser("smoke-if-changed")
     commands.add_parser("soak-status")
@@ -119,12 +92,13 @@ def main() -> bool:
     options.add_argument("--parts", default="")
     options.add_argument("--minutes", type=float, default=math.inf)
     args = parser.parse_args()
-    # The tests use this build, and never the user's Kubernetes.
-    for name in ("HOLDFAST_BIN", "KUBECONFIG"):
-        os.environ.pop(name, None)
+    # The tests never use the user's Kubernetes.
+    os.environ.pop("KUBECONFIG", None)
     match args.command:
-        case "test":
-            return test_only(args.only.replace(",", " ").split()) if args.only else test_all()
+        case "rest":
+            return test_rest()
+        case "only":
+            return test_only(args.texts)
         case "ecosystem":
             return test_ecosystem(args.changed)
         case "smoke-if-changed":

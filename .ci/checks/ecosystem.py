@@ -9,11 +9,12 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from checks import ROOT
-from checks.runner import BUILD_SECONDS, Test
+from checks.nextest import Test, output
 
-# The installers for tests outside the groups. Within a test, an installation would count toward its deadline.
+# The installers for tests outside the groups. Within a test, an installation would count toward its timeout.
 TOOLS = {
-    "etcd::": ".ci/tools/get-etcd",
+    "etcd::differential::": ".ci/tools/get-etcd",
+    "etcd::snapshots::": ".ci/tools/get-etcd",
     "cli::config::transfer::layers::reference_parsers": ".ci/tools/get-client-tools",
 }
 
@@ -61,7 +62,7 @@ def load_groups() -> dict[str, Group]:
 
 def prepare(command: str) -> str:
     """Runs a download or a build, and returns its output."""
-    return subprocess.check_output(["bash", "-c", command], cwd=ROOT, text=True, timeout=BUILD_SECONDS).strip()
+    return output("bash", "-c", command)
 
 
 def install_tools(tests: list[Test]) -> None:

@@ -20,6 +20,7 @@ class Part:
     minutes: float
     paths: list[str]
     tests: list[str] = field(default_factory=list)
+    options: list[str] = field(default_factory=list)
     releases: dict[str, list[str]] = field(default_factory=dict)
     prepare: list[str] = field(default_factory=list)
     commands: list[str] = field(default_factory=list)

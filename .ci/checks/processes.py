@@ -20,12 +20,10 @@ PR_SET_CHILD_SUBREAPER = 36
 TICK_SECONDS = 0.01
 # The time for the cleanup of a script after SIGTERM, such as removing its Kubernetes.
 GRACE_SECONDS = 60
-# The children that clean up after themselves, and run beside the supervised command.
-SUPERVISORS: set[int] = set()
 
 
 def descendants() -> dict[int, int]:
-    """Returns the process group of each descendant of this process, except for other supervisors and theirs."""
+    """Returns the process group of each descendant of this process."""
     stats = {}
     for entry in filter(str.isdigit, os.listdir("/proc")):
         with contextlib.suppress(OSError):
@@ -33,7 +31,7 @@ def descendants() -> dict[int, int]:
             stats[int(entry)] = (int(parent), int(group))
     found: dict[int, int] = {}
     generation = {os.getpid(): 0}
-    while generation := {pid: group for pid, (parent, group) in stats.items() if parent in generation and pid not in SUPERVISORS}:
+    while generation := {pid: group for pid, (parent, group) in stats.items() if parent in generation}:
         found |= generation
     return found
 
@@ -50,7 +48,7 @@ def remove_tree(folder: Path) -> None:
 class Supervised:
     """A running command. This process adopts its orphans, so only one may run at a time."""
 
-    def __init__(self, command: Sequence[str], env: Mapping[str, str], cwd: Path = ROOT, grace: float = 0) -> None:
+    def __init__(self, command: Sequence[str], env: Mapping[str, str]) -> None:
         if ctypes.CDLL(None, use_errno=True).prctl(PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0):
             raise OSError(ctypes.get_errno(), "cannot adopt orphans")
         # Tests that depend on fsync need a disk, and the system's temporary directory may be in memory.
@@ -61,11 +59,10 @@ class Supervised:
         # Some programs run as another user.
         self.scratch.chmod(0o755)
         self.temporary.chmod(0o1777)
-        self.grace = grace
         self.output, write_end = os.pipe()
         self.process = subprocess.Popen(
             command,
-            cwd=cwd,
+            cwd=ROOT,
             env={**os.environ, **env, "CARGO_TARGET_TMPDIR": str(self.scratch), "TMPDIR": str(self.temporary)},
             stdin=subprocess.DEVNULL,
             stdout=write_end,
@@ -74,8 +71,8 @@ class Supervised:
         )
         os.close(write_end)
 
-    def lines(self) -> Iterator[str | None]:
-        """Yields the output until the command exits, and None at every tick."""
+    def lines(self) -> Iterator[str]:
+        """Yields the output until the command exits."""
         pending = b""
         while True:
             has_exited = self.process.returncode is not None
@@ -84,7 +81,6 @@ class Supervised:
             yield from (line.decode(errors="replace") for line in complete)
             if has_exited and not chunk:
                 break
-            yield None
         if pending:
             yield pending.decode(errors="replace")
 
@@ -101,7 +97,7 @@ class Supervised:
         return chunk
 
     def close(self) -> None:
-        until = time.monotonic() + self.grace
+        until = time.monotonic() + GRACE_SECONDS
         if self.process.returncode is None:
             os.killpg(self.process.pid, signal.SIGTERM)
             while time.monotonic() < until and self.process.pid in descendants().values():
@@ -122,13 +118,14 @@ class Supervised:
             self.scratch.rmdir()
 
 
-def run_command(command: str, deadline: float, env: Mapping[str, str] | None = None) -> list[str]:
-    """Runs a shell command until a time of the monotonic clock. Returns its failure, if any."""
-    with contextlib.closing(Supervised(["bash", "-c", command], env or {}, grace=GRACE_SECONDS)) as running:
+def run_program(command: Sequence[str], env: Mapping[str, str]) -> int:
+    """Runs a program, and returns its exit code."""
+    with contextlib.closing(Supervised(command, env)) as running:
         for line in running.lines():
-            if line is not None:
-                print(line)
-            if deadline < time.monotonic():
-                print(f"TIMED OUT: {command}")
-                return [f"{command} (timed out)"]
-        return [command] if running.process.returncode else []
+            print(line)
+        return running.process.returncode
+
+
+def run_command(command: str, env: Mapping[str, str] | None = None) -> list[str]:
+    """Runs a shell command. Returns its failure, if any."""
+    return [command] if run_program(["bash", "-c", command], env or {}) else []

@@ -1,13 +1,11 @@
 """Sums up a run of tests: times, and tests that no binary contains."""
 
-import os
 import re
 from collections import Counter
 from collections.abc import Iterable
-from pathlib import Path
 
 from checks import ROOT
-from checks.runner import Run, Test
+from checks.nextest import Results, Test
 
 DECLARED = re.compile(r"^\s*#\[(?:tokio::)?test\b[^\n]*\]\n(?:\s*(?:#\[|//)[^\n]*\n)*\s*(?:async )?fn (\w+)", re.MULTILINE)
 
@@ -21,15 +19,13 @@ def never_built(tests: Iterable[Test]) -> list[str]:
     return [f"{name} in {file} is in no test binary" for name, file in declared if name in missing]
 
 
-def summarize(run: Run) -> None:
-    slowest = sorted(run.results.items(), key=lambda entry: -entry[1].seconds)
-    if folder := os.environ.get("HOLDFAST_TIMES"):
-        with Path(folder, "tests.tsv").open("a") as file:
-            file.writelines(f"{result.seconds:.1f}\t{test}\t{result.share:.2f}\n" for test, result in slowest)
+def summarize(results: Results) -> None:
     print("The slowest tests:")
-    for test, result in slowest[:10]:
-        print(f"{result.seconds:7.1f} s  {test}")
-    for failure in run.failures():
+    for test, seconds in sorted(results.seconds.items(), key=lambda entry: -entry[1])[:10]:
+        print(f"{seconds:7.1f} s  {test}")
+    for test in results.skipped:
+        print(f"SKIPPED, because it needs root: {test}")
+    for failure in results.failures():
         print(f"FAILED: {failure}")
-    passed = sum(result.outcome == "ok" for result in run.results.values())
-    print(f"tests: {passed} passed, {len(run.results) - passed} failed, {run.skipped} skipped")
+    passed = len(results.seconds) - len(results.failed)
+    print(f"tests: {passed} passed, {len(results.failed)} failed, {len(results.skipped)} skipped")

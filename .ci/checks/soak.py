@@ -1,6 +1,5 @@
 """Runs parts of the soak, and records the result of each as it ends."""
 
-import functools
 import os
 import secrets
 import subprocess
@@ -9,17 +8,15 @@ from collections.abc import Callable
 from pathlib import Path
 
 from checks.ecosystem import git, install_tools, prepare
+from checks.nextest import Test, build_server, list_tests, run_tests
 from checks.parts import RESULTS, Part, Record, by_urgency, load_parts, load_records, owners, save_record
 from checks.processes import run_command
 from checks.report import summarize
-from checks.runner import Run, Test, build_tests
 
 # Each list of tests runs with its own additional environment.
 Batches = list[tuple[list[Test], dict[str, str]]]
 # Marks a commit whose checkout had further changes.
 DIRTY = "+"
-
-built_tests = functools.cache(build_tests)
 
 
 def commits_since(part: Part, record: Record | None) -> int | None:
@@ -47,8 +44,9 @@ def select(names: str) -> list[Part]:
 def prepare_part(part: Part) -> Batches:
     """Builds and downloads what a part uses."""
     parts = load_parts()
-    tests = [test for test in built_tests() if part.name in owners(str(test), parts)]
+    tests = [test for test in list_tests("soak") if part.name in owners(str(test), parts)]
     install_tools(tests)
+    build_server()
     for command in part.prepare:
         prepare(command)
     with_releases = [
@@ -62,18 +60,17 @@ def prepare_part(part: Part) -> Batches:
 
 
 def run_part(part: Part, batches: Batches, seed: str) -> list[str]:
-    """Returns the failures of a part, which may take twice its estimate."""
+    """Returns the failures of a part."""
     env = {"HOLDFAST_SOAK": "1", "HOLDFAST_SEED": seed}
-    deadline, failures = time.monotonic() + 2 * 60 * part.minutes, []
+    failures = []
     for tests, more in batches:
         label = "".join(f"{Path(folder).name.rsplit('-', 1)[0]}: " for folder in more.values())
         print(f"--- {label}{len(tests)} tests")
-        run = Run(deadline, 1.5 * 60 * part.minutes, env | more)
-        run.run(tests)
-        summarize(run)
-        failures += [label + failure for failure in run.failures()]
+        results = run_tests(tests, "soak", env | more, part.options)
+        summarize(results)
+        failures += [label + failure for failure in results.failures()]
     for command in part.commands:
-        failures += run_command(command, deadline, env)
+        failures += run_command(command, env)
     return failures
 
 

@@ -11,7 +11,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        targets: [verify manual, test, test-ecosystem]
+        targets: [verify manual, test-all, test-ecosystem]
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     # The tests create disks and networks, and install Debian's packages.
@@ -27,12 +27,19 @@ jobs:
         with:
           path: |
             ~/.cache/holdfast
+            target
             /usr/local/cargo/registry
           key: ${{ matrix.targets }}-${{ hashFiles('Cargo.lock', '.ci/tools/*') }}
           restore-keys: ${{ matrix.targets }}-
       - run: make ${{ matrix.targets }}
         # The incremental state would not fit a repository's quota of caches.
         env: {CARGO_INCREMENTAL: "0"}
+  client-on-macos:
+    runs-on: macos-15
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v4
+      - run: cargo build --locked --package holdfast-api --all-features
   advisories:
     runs-on: ubuntu-24.04
     timeout-minutes: 15

@@ -297,6 +297,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs an outside program: make test-ecosystem"]
     fn cluster_metrics_are_exported_only_while_this_replica_leads() {
         let metrics = OperatorMetrics::new();
         metrics.set_leading(true);

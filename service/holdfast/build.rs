@@ -1,4 +1,4 @@
-//! Asks git for the commit that `--version` names, unless `HOLDFAST_COMMIT` is set, as by the `make` targets.
+//! Asks git for the commit that `--version` names, unless `HOLDFAST_COMMIT` is set, as in a build without the repository.
 
 fn main() {
     println!("cargo::rerun-if-changed=build.rs");

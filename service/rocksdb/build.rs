@@ -2,10 +2,7 @@
 
 fn main() {
     let sources = std::env::var("DEP_ROCKSDB_CARGO_MANIFEST_DIR").expect("librocksdb-sys sets it");
-    // Not the folder itself: its time is new in every clone, which would rebuild all crates above this one.
-    for entry in std::fs::read_dir("src").expect("the package has this folder") {
-        println!("cargo::rerun-if-changed={}", entry.expect("the folder is readable").path().display());
-    }
+    println!("cargo::rerun-if-changed=src");
     cc::Build::new()
         .cpp(true)
         .std("c++20")

@@ -8,17 +8,16 @@ from pathlib import Path
 from unittest import mock
 
 from checks import ROOT
-from checks.budgets import Budgets, load_budgets
 from checks.ecosystem import Group, files, git, load_groups
+from checks.nextest import list_tests
 from checks.parts import Part, Record, by_urgency, load_parts, load_records, owners, save_record
-from checks.runner import build_tests
 from checks.soak import commits_since, soak
 
 
 class TablesTest(unittest.TestCase):
     @classmethod
     def setUpClass(cls):
-        cls.names, cls.parts = [str(test) for test in build_tests()], load_parts()
+        cls.names, cls.parts = [str(test) for test in list_tests()], load_parts()
 
     def test_every_test_belongs_to_a_part(self):
         self.assertGreater(sum(not name.startswith("unit/") for name in self.names), 500)
@@ -31,7 +30,7 @@ class TablesTest(unittest.TestCase):
         self.assertEqual(owners("a_new_module::a", self.parts), [])
 
     def test_every_kubernetes_suite_belongs_to_a_part(self):
-        source = (ROOT / "tests/tests/kubernetes/main.rs").read_text()
+        source = (ROOT / "tests/kubernetes/tests/kubernetes/main.rs").read_text()
         suites = re.findall(r'"(\w+)"', re.search(r"const SUITES:[^=]*=([^;]*)", source)[1])
         commands = " ".join(command for part in self.parts for command in part.commands if "STEPS" not in command)
         self.assertEqual(set(",".join(re.findall(r"SUITES=(\S+)", commands)).split(",")), set(suites))
@@ -52,10 +51,16 @@ class TablesTest(unittest.TestCase):
 
     def test_every_test_that_is_left_to_the_soak_runs_there_without_a_condition(self):
         parts = {part.name: part for part in self.parts}
-        for prefix in load_budgets().soak_only:
-            running = [parts[part] for name in self.names if name.startswith(prefix) for part in owners(name, self.parts)]
-            self.assertTrue(running, prefix)
-            self.assertFalse([part.name for part in running if part.only_after_changes or part.releases], prefix)
+        for test in set(list_tests("soak")) - set(list_tests("short")):
+            running = [parts[part] for part in owners(str(test), self.parts)]
+            self.assertTrue(running, test)
+            self.assertFalse([part.name for part in running if part.only_after_changes or part.releases], test)
+
+    def test_every_name_in_the_filters_of_nextest_is_that_of_ignored_tests(self):
+        prefixes = re.findall(r"^    [ |] (\S+)$", (ROOT / ".config/nextest.toml").read_text(), re.MULTILINE)
+        self.assertGreater(len(prefixes), 50)
+        for prefix in prefixes:
+            self.assertEqual({test.is_default for test in list_tests() if test.name.startswith(prefix)}, {False}, prefix)
 
     def test_no_part_takes_more_than_15_minutes(self):
         self.assertEqual([part.name for part in self.parts if part.minutes > 15], [])
@@ -77,14 +82,6 @@ class ChoiceTest(unittest.TestCase):
         self.assertEqual({name: record.failures for name, record in records.items()}, {"bad": "false", "good": "-", "old": "-"})
         self.assertEqual([part.name for part in by_urgency(parts, records)], ["bad", "long", "old", "good"])
         self.assertEqual([commits_since(parts[2], records[name]) for name in ("good", "old")], [0, None])
-
-    def test_an_overrun_of_the_sum_fails_unless_the_machine_is_that_much_slower(self):
-        budgets = Budgets(1, [], {"a": 10, "others": 10})
-        self.assertEqual(budgets.errors({"a": 25, "b": 5}, 1), [])
-        used = {"a": 10, "b": 7, "c": 7, "d": 7}
-        self.assertEqual(budgets.overruns(used, 1), ["over its budget of 10 s: others took 21 s"])
-        self.assertEqual(budgets.errors(used, 1), ["the tests took 31 s, but tests/budgets.toml allows 30 s"])
-        self.assertEqual(budgets.errors(used, 1.1), [])
 
     def test_a_pass_counts_until_a_listed_file_changes(self):
         self.enterContext(mock.patch.dict(os.environ, CARGO_TARGET_DIR=str(self.folder)))

@@ -8,10 +8,10 @@ metadata:
   labels:
     app.kubernetes.io/name: holdfast-operator
     app.kubernetes.io/instance: holdfast
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/part-of: holdfast
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: holdfast-0.3.0
+    helm.sh/chart: holdfast-0.4.0
     cost-center: "42"
     team: platform
 spec:
@@ -35,10 +35,10 @@ metadata:
   labels:
     app.kubernetes.io/name: holdfast-operator
     app.kubernetes.io/instance: holdfast
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/part-of: holdfast
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: holdfast-0.3.0
+    helm.sh/chart: holdfast-0.4.0
     cost-center: "42"
     team: platform
 spec:
@@ -95,10 +95,10 @@ metadata:
   labels:
     app.kubernetes.io/name: holdfast-operator
     app.kubernetes.io/instance: holdfast
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/part-of: holdfast
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: holdfast-0.3.0
+    helm.sh/chart: holdfast-0.4.0
     cost-center: "42"
     team: platform
 spec:
@@ -153,10 +153,10 @@ metadata:
   labels:
     app.kubernetes.io/name: holdfast-operator
     app.kubernetes.io/instance: holdfast
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/part-of: holdfast
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: holdfast-0.3.0
+    helm.sh/chart: holdfast-0.4.0
     cost-center: "42"
     team: platform
 spec:
@@ -211,10 +211,10 @@ metadata:
   labels:
     app.kubernetes.io/name: holdfast-operator
     app.kubernetes.io/instance: holdfast
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/part-of: holdfast
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: holdfast-0.3.0
+    helm.sh/chart: holdfast-0.4.0
     cost-center: "42"
     team: platform
 spec:
@@ -234,10 +234,10 @@ metadata:
   labels:
     app.kubernetes.io/name: holdfast-operator
     app.kubernetes.io/instance: holdfast
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/part-of: holdfast
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: holdfast-0.3.0
+    helm.sh/chart: holdfast-0.4.0
     cost-center: "42"
     team: platform
 # The operator's pods mount the token explicitly. Other pods that use this account by mistake get no token.
@@ -253,10 +253,10 @@ metadata:
   labels:
     app.kubernetes.io/name: holdfast-operator
     app.kubernetes.io/instance: holdfast
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/part-of: holdfast
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: holdfast-0.3.0
+    helm.sh/chart: holdfast-0.4.0
     cost-center: "42"
     grafana_dashboard: "1"
     team: platform
@@ -371,10 +371,10 @@ metadata:
   labels:
     app.kubernetes.io/name: holdfast-operator
     app.kubernetes.io/instance: holdfast
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/part-of: holdfast
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: holdfast-0.3.0
+    helm.sh/chart: holdfast-0.4.0
     cost-center: "42"
     team: platform
 data:
@@ -402,10 +402,10 @@ metadata:
   labels:
     app.kubernetes.io/name: holdfast-operator
     app.kubernetes.io/instance: holdfast
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/part-of: holdfast
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: holdfast-0.3.0
+    helm.sh/chart: holdfast-0.4.0
     cost-center: "42"
     team: platform
 rules:
@@ -484,10 +484,10 @@ metadata:
   labels:
     app.kubernetes.io/name: holdfast-operator
     app.kubernetes.io/instance: holdfast
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/part-of: holdfast
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: holdfast-0.3.0
+    helm.sh/chart: holdfast-0.4.0
     cost-center: "42"
     team: platform
 rules:
@@ -512,10 +512,10 @@ metadata:
   labels:
     app.kubernetes.io/name: holdfast-operator
     app.kubernetes.io/instance: holdfast
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/part-of: holdfast
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: holdfast-0.3.0
+    helm.sh/chart: holdfast-0.4.0
     cost-center: "42"
     team: platform
     rbac.authorization.k8s.io/aggregate-to-view: "true"
@@ -535,10 +535,10 @@ metadata:
   labels:
     app.kubernetes.io/name: holdfast-operator
     app.kubernetes.io/instance: holdfast
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/part-of: holdfast
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: holdfast-0.3.0
+    helm.sh/chart: holdfast-0.4.0
     cost-center: "42"
     team: platform
     rbac.authorization.k8s.io/aggregate-to-edit: "true"
@@ -557,10 +557,10 @@ metadata:
   labels:
     app.kubernetes.io/name: holdfast-operator
     app.kubernetes.io/instance: holdfast
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/part-of: holdfast
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: holdfast-0.3.0
+    helm.sh/chart: holdfast-0.4.0
     cost-center: "42"
     team: platform
 roleRef:
@@ -581,10 +581,10 @@ metadata:
   labels:
     app.kubernetes.io/name: holdfast-operator
     app.kubernetes.io/instance: holdfast
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/part-of: holdfast
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: holdfast-0.3.0
+    helm.sh/chart: holdfast-0.4.0
     cost-center: "42"
     team: platform
 roleRef:
@@ -607,10 +607,10 @@ metadata:
   labels:
     app.kubernetes.io/name: holdfast-operator
     app.kubernetes.io/instance: holdfast
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/part-of: holdfast
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: holdfast-0.3.0
+    helm.sh/chart: holdfast-0.4.0
     cost-center: "42"
     team: platform
 rules:
@@ -640,10 +640,10 @@ metadata:
   labels:
     app.kubernetes.io/name: holdfast-operator
     app.kubernetes.io/instance: holdfast
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/part-of: holdfast
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: holdfast-0.3.0
+    helm.sh/chart: holdfast-0.4.0
     cost-center: "42"
     team: platform
 roleRef:
@@ -665,10 +665,10 @@ metadata:
   labels:
     app.kubernetes.io/name: holdfast-operator
     app.kubernetes.io/instance: holdfast
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/part-of: holdfast
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: holdfast-0.3.0
+    helm.sh/chart: holdfast-0.4.0
     cost-center: "42"
     team: platform
 spec:
@@ -692,10 +692,10 @@ metadata:
   labels:
     app.kubernetes.io/name: holdfast-operator
     app.kubernetes.io/instance: holdfast
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/part-of: holdfast
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: holdfast-0.3.0
+    helm.sh/chart: holdfast-0.4.0
     cost-center: "42"
     team: platform
 spec:
@@ -710,10 +710,10 @@ spec:
       labels:
         app.kubernetes.io/name: holdfast-operator
         app.kubernetes.io/instance: holdfast
-        app.kubernetes.io/version: "0.3.0"
+        app.kubernetes.io/version: "0.4.0"
         app.kubernetes.io/part-of: holdfast
         app.kubernetes.io/managed-by: Helm
-        helm.sh/chart: holdfast-0.3.0
+        helm.sh/chart: holdfast-0.4.0
         cost-center: "42"
         team: storage
       annotations:
@@ -758,7 +758,7 @@ spec:
             - name: HOLDFAST_IMAGE_REPOSITORY
               value: "registry.example:5000/holdfast"
             - name: HOLDFAST_IMAGE_TAG
-              value: "0.3.0"
+              value: "0.4.0"
             - name: HOLDFAST_IMAGE_DIGEST
               value: "sha256:0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef"
             - name: HOLDFAST_IMAGE_PULL_POLICY
@@ -830,10 +830,10 @@ metadata:
   labels:
     app.kubernetes.io/name: holdfast-operator
     app.kubernetes.io/instance: holdfast
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/part-of: holdfast
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: holdfast-0.3.0
+    helm.sh/chart: holdfast-0.4.0
     cost-center: "42"
     release: prometheus
     team: platform
@@ -1178,10 +1178,10 @@ metadata:
   labels:
     app.kubernetes.io/name: holdfast-operator
     app.kubernetes.io/instance: holdfast
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/part-of: holdfast
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: holdfast-0.3.0
+    helm.sh/chart: holdfast-0.4.0
     cost-center: "42"
     release: prometheus
     team: platform

@@ -1,2 +1,2 @@
-//! Enables the feature `testing` of `holdfast-core` for the whole workspace, so that `cargo build` and `cargo test` share one
-//! build of the core. This package is empty because every change of the core rebuilds it.
+//! Enables the features that only tests, the benchmark and the simulation ask for. `cargo build`, `cargo test` and `--workspace`
+//! then share one build of every crate. This package is empty because every change of the server rebuilds it.

@@ -18,7 +18,7 @@ use crate::os::{ms, secs};
 use crate::report::{RESULT_FILE, RunResult};
 use crate::settings::Focus;
 
-/// The real time after which a run counts as hung. `make test` raises it, because there a run gets only idle CPU time.
+/// The real time after which a run counts as hung. `make test-all` raises it, because its build is less optimized.
 const RUN_TIMEOUT_SECONDS: u64 = 300;
 /// A sweep must send every command from this many simulated seconds on, and reach every rare state from the second number on.
 const COVERAGE_SECONDS: (f64, f64) = (5_000.0, 20_000.0);

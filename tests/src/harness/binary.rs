@@ -17,27 +17,33 @@ pub struct Binary {
 }
 
 impl Binary {
-    /// Returns `HOLDFAST_BIN`, or `holdfast` in the profile directory of the running test.
+    /// Returns `HOLDFAST_BIN`, or the `holdfast` that Cargo has built for the running test.
     pub fn locate() -> Result<Self> {
         if let Some(path) = std::env::var_os(BINARY_ENV) {
             return Self::at(PathBuf::from(path))
                 .with_context(|| format!("use the binary named by {BINARY_ENV}"));
         }
-        let test = std::env::current_exe().context("find the running test")?;
-        Self::beside(&test)
+        Self::built("holdfast")
     }
 
     /// Returns `holdfast-seeded` of the same build, in which `HOLDFAST_SEEDED_BUG` enables a known bug.
     pub fn locate_seeded() -> Result<Self> {
-        Self::at(Self::locate()?.path.with_file_name("examples/holdfast-seeded"))
-            .context("build it with `cargo build --workspace --example holdfast-seeded`")
+        Self::at(Self::locate()?.path.with_file_name("holdfast-seeded"))
     }
 
-    /// Returns the binary of the build that produced `test`, a file in `<profile>/deps`.
-    fn beside(test: &Path) -> Result<Self> {
+    /// Returns a program of the same build as the running test. Cargo builds those of the test's own package first.
+    pub fn built(name: &str) -> Result<Self> {
+        // Older versions of Cargo name the programs only to the compiler.
+        if let Some(server) = std::env::var_os("CARGO_BIN_EXE_holdfast") {
+            return Self::at(Path::new(&server).with_file_name(name));
+        }
+        Self::beside(&std::env::current_exe().context("find the running test")?, name)
+    }
+
+    /// Returns a program of the build that produced `test`, a file in `<profile>/deps`.
+    fn beside(test: &Path, name: &str) -> Result<Self> {
         let profile = test.parent().and_then(Path::parent).context("find the profile's directory")?;
-        Self::at(profile.join("holdfast"))
-            .with_context(|| format!("build it with `cargo build -p holdfast`, or set {BINARY_ENV}"))
+        Self::at(profile.join(name)).context("build it with `cargo build --workspace`")
     }
 
     /// The binary at `path`, which must exist.
@@ -85,10 +91,10 @@ mod tests {
         let target = tempfile::tempdir().unwrap();
         let deps = target.path().join("debug/deps");
         std::fs::create_dir_all(&deps).unwrap();
-        let error = Binary::beside(&deps.join("blackbox-1")).unwrap_err();
-        assert!(format!("{error:#}").contains("cargo build -p holdfast"), "{error:#}");
+        let error = Binary::beside(&deps.join("blackbox-1"), "holdfast").unwrap_err();
+        assert!(format!("{error:#}").contains("cargo build --workspace"), "{error:#}");
         std::fs::write(target.path().join("debug/holdfast"), b"").unwrap();
-        let binary = Binary::beside(&deps.join("blackbox-1")).unwrap();
+        let binary = Binary::beside(&deps.join("blackbox-1"), "holdfast").unwrap();
         assert_eq!(binary.path(), target.path().join("debug/holdfast"));
     }
 }

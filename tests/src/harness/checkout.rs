@@ -2,10 +2,11 @@
 
 use std::path::{Path, PathBuf};
 
-/// Returns a path relative to the root of the checkout. A cached test binary may have been built in another checkout, so the
-/// directory that cargo names at run time comes first.
+/// Returns a path relative to the root of the checkout. The directory that cargo names at run time comes first, because a
+/// checkout can be moved without a rebuild.
 #[must_use]
 pub fn in_checkout(path: &str) -> PathBuf {
     let package = std::env::var_os("CARGO_MANIFEST_DIR").unwrap_or(env!("CARGO_MANIFEST_DIR").into());
-    Path::new(&package).parent().expect("the package is in a folder of the root").join(path)
+    let root = Path::new(&package).ancestors().find(|folder| folder.join("docs/openapi.json").exists());
+    root.expect("the package is in a checkout").join(path)
 }

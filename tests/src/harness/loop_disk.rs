@@ -2,28 +2,23 @@
 //! power.
 //!
 //! It needs root, loop devices, and `xfs_io`, which makes the file system drop all unsynced data (`EXT4_IOC_SHUTDOWN`).
-//! Without them [`LoopDisk::is_possible`] returns false and prints the reason.
 
 use std::fs::File;
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use rustix::fs::FallocateFlags;
 use rustix::io::Errno;
 
 use crate::harness::deadline;
-use crate::harness::scratch::Scratch;
 
 /// Space that [`LoopDisk::fill`] leaves free: more than is written while a node detects a full disk and releases its
 /// reserve.
 const HEADROOM_BYTES: u64 = 4 << 20;
 
-/// Size of the disk with which [`LoopDisk::is_possible`] tests the machine.
-const SELF_TEST_BYTES: u64 = 16 << 20;
 /// Timeout for unmounting. A killed process keeps the disk busy until it has closed all its files.
 const BUSY_TIMEOUT: Duration = Duration::from_secs(10);
 /// Pause between two attempts to unmount.
@@ -37,34 +32,9 @@ pub struct LoopDisk {
 }
 
 impl LoopDisk {
-    /// Whether this machine supports loop disks. If not, prints that the test is skipped, and why.
-    pub fn is_possible() -> bool {
-        static UNAVAILABLE: OnceLock<Option<String>> = OnceLock::new();
-        let reason = UNAVAILABLE.get_or_init(|| Self::self_test().err().map(|error| format!("{error:#}")));
-        if let Some(reason) = reason {
-            // Not through `println!`, which the test runner captures. A write error does not matter.
-            let _ = writeln!(
-                std::io::stdout(),
-                "skipped, because there can be no disk of a node's own: {reason}"
-            );
-        }
-        reason.is_none()
-    }
-
-    fn self_test() -> Result<()> {
-        if !rustix::process::geteuid().is_root() {
-            bail!("only root may mount one");
-        }
-        let scratch = Scratch::new()?;
-        let dir = scratch.path().join("trial");
-        std::fs::create_dir(&dir)?;
-        let disk = Self::mount_on(&dir, SELF_TEST_BYTES)?;
-        disk.cut_power()?;
-        disk.restore_power()
-    }
-
     /// Creates an empty disk of `bytes` and mounts it on `dir`. The image is stored next to `dir`.
     pub fn mount_on(dir: &Path, bytes: u64) -> Result<Self> {
+        ensure!(rustix::process::geteuid().is_root(), "this test needs root, to mount a disk");
         let image = dir.with_extension("img");
         let file = File::create(&image).with_context(|| format!("create {}", image.display()))?;
         // From here on, `Drop` removes the image.
@@ -130,7 +100,7 @@ impl LoopDisk {
     pub fn exhaust(&self, name: &str) -> Result<()> {
         self.fill(name, 0)?;
         let mut file = std::fs::OpenOptions::new().append(true).open(self.dir.join(name))?;
-        while std::io::Write::write_all(&mut file, &[0; 4_096]).is_ok() {}
+        while file.write_all(&[0; 4_096]).is_ok() {}
         Ok(())
     }
 
@@ -164,16 +134,15 @@ fn run(command: &mut Command) -> Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::harness::Scratch;
 
     #[test]
+    #[ignore = "needs root: make test-all"]
     fn a_power_cut_loses_unsynced_data_and_drop_cleans_up() {
-        if !LoopDisk::is_possible() {
-            return;
-        }
         let scratch = Scratch::new().unwrap();
         let dir = scratch.path().join("disk");
         std::fs::create_dir(&dir).unwrap();
-        let disk = LoopDisk::mount_on(&dir, SELF_TEST_BYTES).unwrap();
+        let disk = LoopDisk::mount_on(&dir, 16 << 20).unwrap();
         let mut synced = File::create(dir.join("synced")).unwrap();
         synced.write_all(b"kept").unwrap();
         synced.sync_all().unwrap();

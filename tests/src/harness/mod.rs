@@ -17,7 +17,6 @@ mod binary;
 mod checkout;
 mod client;
 mod cluster;
-pub mod cpu;
 mod deadline;
 mod event_stream;
 mod grpc;

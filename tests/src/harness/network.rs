@@ -9,8 +9,7 @@
 //! Hosts are anonymous network namespaces with no route to the outside. Concurrent runs therefore cannot interfere, and
 //! the kernel removes everything when the last process in it exits, even after a crash.
 //!
-//! It needs root, `unshare` and `nsenter` (util-linux), `ip` (iproute2) and `nft` (nftables). Without them
-//! [`Network::is_possible`] returns false and prints the reason.
+//! It needs root, `unshare` and `nsenter` (util-linux), `ip` (iproute2) and `nft` (nftables).
 
 use std::fs::File;
 use std::io::{self, Read as _, Write as _};
@@ -18,9 +17,9 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::os::fd::{AsFd as _, AsRawFd as _};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
 use crate::harness::deadline;
@@ -145,27 +144,9 @@ pub struct Network {
 }
 
 impl Network {
-    /// Whether this machine supports such networks. If not, prints that the test is skipped, and why.
-    pub fn is_possible() -> bool {
-        static UNAVAILABLE: OnceLock<Option<String>> = OnceLock::new();
-        let reason = UNAVAILABLE.get_or_init(|| Self::self_test().err().map(|error| format!("{error:#}")));
-        if let Some(reason) = reason {
-            // Not through `println!`, which the test runner captures. A write error does not matter.
-            let _ =
-                writeln!(io::stdout(), "skipped, because there can be no network of a test's own: {reason}");
-        }
-        reason.is_none()
-    }
-
-    fn self_test() -> Result<()> {
-        if !rustix::process::geteuid().is_root() {
-            bail!("only root may make one");
-        }
-        Self::new(2)?.cut(|_, _| true)
-    }
-
     /// Connects `nodes` hosts with each other and with the test, without partitions.
     pub fn new(nodes: usize) -> Result<Self> {
+        ensure!(rustix::process::geteuid().is_root(), "this test needs root, to create a network");
         let numbers = (1..TEST_HOST).take(nodes);
         let hosts = numbers.map(Host::new).collect::<Result<Vec<_>>>()?;
         ensure!(hosts.len() == nodes, "a network cannot hold {nodes} nodes");
@@ -262,10 +243,8 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs root: make test-all"]
     fn a_partition_drops_packets_in_one_direction_only() {
-        if !Network::is_possible() {
-            return;
-        }
         let network = Network::new(2).unwrap();
         let [one, other] = [0, 1].map(|index| socket(&network.hosts()[index]));
         pass(&one, &other, "whole");
@@ -280,10 +259,8 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs root: make test-all"]
     fn a_scenario_reaches_every_host_despite_partitions() {
-        if !Network::is_possible() {
-            return;
-        }
         let network = Network::new(2).unwrap();
         network.cut(|_, _| true).unwrap();
         let listeners: Vec<_> = network

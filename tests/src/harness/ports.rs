@@ -37,6 +37,9 @@ impl PortReservation {
     /// Reserves `count` ports on the loopback address.
     pub fn take(count: usize) -> io::Result<Self> {
         let range = fixed_ports(std::fs::read_to_string(EPHEMERAL_RANGE_FILE).ok().as_deref());
+        let number = |name| std::env::var(name).ok()?.parse().ok();
+        let slot = number("NEXTEST_TEST_GLOBAL_SLOT").unwrap_or(0);
+        let range = share(&range, slot, number("NEXTEST_TEST_THREADS").unwrap_or(1));
         let mut held = Vec::with_capacity(count);
         for _ in 0..ATTEMPTS_MAX {
             if held.len() == count {
@@ -98,9 +101,22 @@ fn fixed_ports(ephemeral: Option<&str>) -> Range<u16> {
     PORT_MIN..begin
 }
 
+/// The ports of one of nextest's slots. There each test is a process, and must not take the port of another's stopped node.
+fn share(ports: &Range<u16>, slot: u16, slots: u16) -> Range<u16> {
+    let length = (ports.end - ports.start) / slots;
+    let start = ports.start + slot % slots * length;
+    start..start + length
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn slots_share_no_port() {
+        assert_eq!([0, 1, 2].map(|slot| share(&(10..20), slot, 3)), [10..13, 13..16, 16..19]);
+        assert_eq!(share(&(10..20), 0, 1), 10..20);
+    }
 
     #[test]
     fn ports_are_below_the_ephemeral_range() {

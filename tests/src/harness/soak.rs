@@ -1,6 +1,7 @@
 //! The size and seed of a randomized test: small in every run of the suite, much larger under `make soak`.
 
 use std::sync::LazyLock;
+use std::time::Duration;
 
 use anyhow::{Context, Result};
 
@@ -13,6 +14,12 @@ const SEED: &str = "HOLDFAST_SEED";
 #[must_use]
 pub fn amount<T>(in_suite: T, in_soak: T) -> T {
     if std::env::var_os(SOAK).is_some() { in_soak } else { in_suite }
+}
+
+/// Returns whether a measured time fails its test. Only the soak judges speed, so that a slow machine fails no other run.
+#[must_use]
+pub fn is_too_slow(took: Duration, limit: Duration) -> bool {
+    amount(false, limit < took)
 }
 
 /// Returns `in_suite` in an ordinary run and a random seed in a long run. `HOLDFAST_SEED` overrides both.

@@ -74,13 +74,14 @@ const RULES: &[ImportRule] = &[
     },
     ImportRule {
         folder: "service",
-        // The node is an HTTP client of token issuers.
+        // The node is an HTTP client of token issuers, and the black-box tests are clients of the node.
         except: &[
             "service/rest",
             "service/console",
             "service/api",
             "service/etcd",
             "service/node/src/auth/fetch",
+            "service/holdfast/tests",
         ],
         names: Forbidden::Words(&["StatusCode"]),
         reason: "only the front ends and api use HTTP status codes",

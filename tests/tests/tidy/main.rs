@@ -106,15 +106,28 @@ fn storage_consensus_and_http_libraries_stay_in_their_layers() {
 
 #[test]
 fn a_test_that_stops_all_others_gives_its_reason() {
-    for file in Repository::open().rust_files().filter(|file| file.is_in("tests/tests/blackbox")) {
-        for (above, line) in file.text.lines().zip(file.text.lines().skip(1)) {
-            assert!(
-                !line.contains("cpu::all()") || above.contains("// "),
-                "{}: no comment above {line}",
-                file.path
-            );
-        }
+    let config = Repository::open().files.iter().find(|file| file.path == ".config/nextest.toml").unwrap();
+    let section = config
+        .text
+        .split(
+            "
+
+",
+        )
+        .find(|section| section.contains("num-test-threads"))
+        .unwrap();
+    for (above, line) in section.lines().zip(section.lines().skip(1)) {
+        assert!(!line.contains("::") || above.contains("# "), "no comment above {line}");
     }
+}
+
+/// Otherwise `cargo test` would compile again what `make run` has compiled. `tests/features` is the place to mend that.
+#[test]
+fn tests_enable_no_feature_that_a_plain_build_lacks() {
+    let tested = repository::features(&["--workspace"]);
+    let built = repository::features(&["--edges=no-dev"]);
+    assert!(built.len() >= 50, "{built:?}");
+    assert_none(&built.difference(&tested).cloned().collect::<Vec<_>>());
 }
 
 #[test]

@@ -59,21 +59,24 @@ const DIRECTION: &[(&str, &[&str])] = &[
             "holdfast-api",
             "holdfast-core",
             "holdfast-runtime",
+            // For the black-box tests.
+            "holdfast-tests",
+            "holdfast-etcd-wire",
+            "holdfast-zookeeper-wire",
+            "holdfast-types",
         ],
     ),
     ("holdfast-operator", &["holdfast-backup", "holdfast-crds", "holdfast-api", "holdfast-runtime"]),
     (
         "holdfast-tests",
-        &[
-            "holdfast-api",
-            "holdfast-etcd-wire",
-            "holdfast-zookeeper-wire",
-            "holdfast-crds",
-            "holdfast-types",
-            "holdfast-runtime",
-        ],
+        &["holdfast-api", "holdfast-etcd-wire", "holdfast-zookeeper-wire", "holdfast-runtime"],
     ),
-    ("holdfast-test-features", &["holdfast-core"]),
+    ("holdfast-test-features", &["holdfast", "holdfast-core"]),
+    ("holdfast-client-programs", &["holdfast-api"]),
+    (
+        "holdfast-kubernetes-tests",
+        &["holdfast-tests", "holdfast-api", "holdfast-crds", "holdfast-zookeeper-wire", "holdfast-runtime"],
+    ),
     (
         "holdfast-sim",
         &[

@@ -131,8 +131,9 @@ impl Repository {
     pub(crate) fn crate_roots(&self) -> Vec<String> {
         let graph = &self.package_graph;
         let targets = graph.members().flat_map(|package| &package.targets);
-        let inside = targets.filter_map(|target| target.src_path.strip_prefix(&graph.workspace_root).ok());
-        inside.map(|path| path.to_string_lossy().into_owned()).collect()
+        let root = graph.workspace_root.canonicalize().expect("the workspace exists");
+        let paths = targets.map(|target| target.src_path.canonicalize().expect("a crate has its root file"));
+        paths.filter_map(|path| Some(path.strip_prefix(&root).ok()?.to_string_lossy().into_owned())).collect()
     }
 }
 
@@ -157,6 +158,14 @@ fn package_graph(root: &Path) -> PackageGraph {
     let json =
         output(Command::new(cargo).args(["metadata", "--locked", "--format-version", "1"]).current_dir(root));
     serde_json::from_str(&json).expect("cargo prints its documented format")
+}
+
+/// Returns a line for each package that a selection builds, with its features.
+pub(crate) fn features(selection: &[&str]) -> BTreeSet<String> {
+    let mut command = Command::new(option_env!("CARGO").unwrap_or("cargo"));
+    command.args(["tree", "--locked", "--color=never", "--prefix=none", "--format={p} {f}"]).args(selection);
+    let tree = output(command.current_dir(&Repository::open().package_graph.workspace_root));
+    tree.lines().map(|line| line.trim_end_matches(" (*)").to_owned()).collect()
 }
 
 /// The standard output of a command that must succeed.

@@ -183,6 +183,7 @@ fn due_delays_beyond_what_one_entry_ends_wait_for_the_next() {
 /// Sessions end with more, fewer and exactly as many tombstones as one entry may delete, and all
 /// expire together.
 #[test]
+#[ignore = "slow: make test-all"]
 fn what_is_too_old_is_dropped_over_several_entries() {
     let settings = Settings { tombstone_ms: 60_000, replay_ms: 60_000, ..Settings::default() };
     let mut commands = vec![Command::Found { cluster_id: "bounds".to_owned(), history_id: 1, settings }];

@@ -358,6 +358,7 @@ fn asks(oracle: &LockOracle) -> Vec<(usize, BTreeMap<usize, LockMode>)> {
 /// with sets, holders and waiters match the oracle, and exactly the waits that could never end are
 /// rejected.
 #[test]
+#[ignore = "slow: make test-all"]
 fn every_small_state_matches_the_oracle() {
     let first = CheckedMachine::founded(SESSIONS);
     let mut seen = BTreeSet::from([first.oracle.shape(SESSIONS)]);

@@ -306,6 +306,7 @@ fn compare_history(seed: u64) -> (History, bool) {
 }
 
 #[test]
+#[ignore = "slow: make test-all"]
 fn both_layouts_give_the_same_results_and_reads() {
     let mut converted = 0;
     for seed in 0..cases() / 2 {

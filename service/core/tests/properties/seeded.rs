@@ -28,6 +28,7 @@ fn bugs() -> [(&'static str, SeededBugs); 11] {
 }
 
 #[test]
+#[ignore = "slow: make test-all"]
 fn the_comparison_with_the_model_finds_every_seeded_bug() {
     for (name, bugs) in bugs() {
         assert!(
@@ -50,6 +51,7 @@ fn the_invariants_find_a_dropped_session_check() {
 }
 
 #[test]
+#[ignore = "slow: make test-all"]
 fn a_machine_without_bugs_passes_the_same_seeds() {
     let none = SeededBugs::default();
     assert!(!fails_within(SEEDS, |seed, log| equals_model(Replica::with_bugs(none), seed, log)));

@@ -30,6 +30,7 @@ const ALL_MODES: [Mode; 7] = [
 ];
 
 #[test]
+#[ignore = "slow: make test-all"]
 fn a_change_reaches_all_within_three_rounds_of_the_best() {
     for (nodes, mode) in
         [3, 10, 30, 100, 300].into_iter().flat_map(|nodes| ALL_MODES.map(|mode| (nodes, mode)))
@@ -61,6 +62,7 @@ fn in_a_round_each_node_is_the_partner_of_exactly_one_other() {
 }
 
 #[test]
+#[ignore = "slow: make test-all"]
 fn a_thousand_nodes_are_reached_as_fast() {
     let case =
         SpreadCase { nodes: 1_000, mode: Mode::Both { fanout: 3 }, loss_percent: 10, changes: 3, seed: 1 };
@@ -82,6 +84,7 @@ fn rumors_survive_losses_and_anti_entropy_covers_the_rest() {
 }
 
 #[test]
+#[ignore = "slow: make test-all"]
 fn no_healthy_node_is_suspected_and_a_stopped_one_is_detected() {
     for (nodes, loss_percent) in [(3, 0), (5, 10), (10, 30)] {
         let report = observe(&HealthCase { nodes, loss_percent, faults: 5, seed: 1 });

@@ -46,7 +46,7 @@ impl Cluster {
             Some(security) => {
                 Self::launch_secured(binary, 0, AccessMode::Enforced, security, &options).await?
             }
-            None => Self::empty(Scratch::durable()?).await?,
+            None => Self::empty(Scratch::durable()?)?,
         };
         let mut relays = JoinSet::new();
         for index in 0..count {

@@ -15,7 +15,6 @@ use serde_json::{Value, json};
 
 pub use self::relayed::Relays;
 use crate::harness::binary::Binary;
-use crate::harness::cpu;
 use crate::harness::http::http_builder;
 use crate::harness::loop_disk::LoopDisk;
 use crate::harness::metrics::Metrics;
@@ -105,7 +104,6 @@ pub struct Cluster {
     http: reqwest::Client,
     security: Option<Security>,
     scratch: Scratch,
-    _cpu: cpu::CpuShare,
 }
 
 impl Cluster {
@@ -136,16 +134,16 @@ impl Cluster {
 
     /// Starts nodes whose data directories in `scratch` already form a cluster, and waits until all serve.
     pub async fn resume(nodes: Vec<Node>, scratch: Scratch) -> Result<Self> {
-        let mut cluster = Self::empty(scratch).await?;
+        let mut cluster = Self::empty(scratch)?;
         cluster.nodes = nodes;
         cluster.start_all()?;
         cluster.wait_serving().await?;
         Ok(cluster)
     }
 
-    async fn empty(scratch: Scratch) -> Result<Self> {
+    fn empty(scratch: Scratch) -> Result<Self> {
         let http = http_builder().timeout(REQUEST_TIMEOUT).build()?;
-        Ok(Self { nodes: Vec::new(), http, security: None, scratch, _cpu: cpu::some().await })
+        Ok(Self { nodes: Vec::new(), http, security: None, scratch })
     }
 
     async fn formed(mut self) -> Result<Self> {
@@ -158,7 +156,7 @@ impl Cluster {
     /// Starts one node on each host of `network`, and waits until all are serving voters. Must be called inside
     /// [`Network::run`].
     pub async fn start_in(network: &Network, binary: &Binary, options: &NodeOptions) -> Result<Self> {
-        let mut cluster = Self::empty(Scratch::durable()?).await?;
+        let mut cluster = Self::empty(Scratch::durable()?)?;
         for (index, host) in network.hosts().iter().enumerate() {
             let node = Node::new(binary, cluster.scratch.path(), &format!("n{index}"), options.clone())?;
             cluster.nodes.push(node.on(host));
@@ -178,7 +176,7 @@ impl Cluster {
         options: &NodeOptions,
         disk_bytes: Option<u64>,
     ) -> Result<Self> {
-        let mut cluster = Self::empty(Scratch::durable()?).await?;
+        let mut cluster = Self::empty(Scratch::durable()?)?;
         for index in 0..count {
             let name = format!("n{index}");
             let mut node = Node::new(binary, cluster.scratch.path(), &name, options.clone())?;

@@ -40,7 +40,7 @@ impl Cluster {
         security: &Security,
         options: &NodeOptions,
     ) -> Result<Self> {
-        let mut cluster = Self::empty(Scratch::durable()?).await?;
+        let mut cluster = Self::empty(Scratch::durable()?)?;
         cluster.http =
             security.http_builder(Some(security.admin_token()))?.timeout(REQUEST_TIMEOUT).build()?;
         cluster.security = Some(security.clone());

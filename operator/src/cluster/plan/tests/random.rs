@@ -164,6 +164,7 @@ proptest! {
     }
 
     #[test]
+    #[ignore = "slow: make soak"]
     fn random_faults_with_observers_lose_no_write_and_the_cluster_converges(
         events in proptest::collection::vec((0..EVENTS.len() + 4, 0_u32..7, 0_usize..16), 0..10),
     ) {

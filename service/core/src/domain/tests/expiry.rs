@@ -109,6 +109,7 @@ fn one_entry_ends_a_bounded_number_of_sessions() {
 }
 
 #[test]
+#[ignore = "slow: make test-all"]
 fn one_entry_ends_a_bounded_number_of_claims_and_at_least_one_session() {
     let mut store = CheckedStore::founded();
     let each = SESSION_OWNED_MAX;

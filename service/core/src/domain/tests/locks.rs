@@ -79,6 +79,7 @@ fn the_delay_ends_before_the_command_of_the_entry() {
 }
 
 #[test]
+#[ignore = "slow: make test-all"]
 fn a_bounded_number_of_delays_ends_in_one_entry_the_longest_due_first() {
     let mut store = CheckedStore::founded();
     let more = DUE_DELAYS_PER_ENTRY_MAX + 1;

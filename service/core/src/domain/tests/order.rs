@@ -190,6 +190,7 @@ proptest! {
     #![proptest_config(super::property(256))]
 
     #[test]
+    #[ignore = "slow: make test-all"]
     fn neither_outcomes_nor_state_depend_on_batch_borders(steps in steps()) {
         let alone = steps.iter().cloned().map(|step| BatchStep { ends: true, reloads: true, ..step });
         let at_once = steps.iter().cloned().map(|step| BatchStep { ends: false, ..step });
@@ -199,6 +200,7 @@ proptest! {
     }
 
     #[test]
+    #[ignore = "slow: make test-all"]
     fn tokens_and_revisions_only_grow(steps in steps()) {
         let (_, applied) = apply_in_batches(&steps);
         let mut revision = rev(0);

@@ -255,6 +255,7 @@ impl World {
 }
 
 #[test]
+#[ignore = "slow: make test-all"]
 fn after_any_events_a_step_passes_only_on_health_and_a_good_release_becomes_current() {
     let mut world = World::new(RolloutStep::Percent(50), 3);
     world.explore(5);

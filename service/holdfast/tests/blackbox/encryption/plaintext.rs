@@ -1,0 +1,130 @@
+//! No value is in any file, however it got there.
+
+use anyhow::{Result, ensure};
+use holdfast_etcd_wire::{PutRequest, PutResponse};
+use holdfast_tests::harness::{Access, Binary, Cluster, GrpcClient, Node, NodeOptions, Scratch, Shell};
+use holdfast_zookeeper_wire::{Client as TreeClient, ConnectRequest, Request};
+use serde_json::json;
+
+use super::{KeyFile, check_value, client, files_with, put, random_text, restart_with, wait_complete};
+
+/// The texts that were stored, by the way in which they were.
+struct Markers(Vec<(&'static str, String)>);
+
+impl Markers {
+    async fn write(cluster: &Cluster, folder: &str) -> Result<Self> {
+        let mut markers = Self(Vec::new());
+        let node = &cluster.nodes()[0];
+        let url = |path: &str| format!("{}/v1/namespaces/default/{path}", node.api_url());
+        let http = cluster.http();
+        let rest = client(cluster)?;
+
+        put(&rest, &format!("{folder}/rest"), &markers.add("an old version")).await?;
+        let with_message = url(&format!("config/{folder}/rest?message={}", markers.add("a message")));
+        http.put(with_message).body(markers.add("a value")).send().await?.error_for_status()?;
+        let schema = json!({ "description": markers.add("a schema") });
+        http.put(url(&format!("schema?prefix={folder}/typed/")))
+            .json(&schema)
+            .send()
+            .await?
+            .error_for_status()?;
+
+        let candidate =
+            http.put(url(&format!("elections/{folder}/candidates/one"))).json(&json!({ "ttl_ms": 60_000 }));
+        let elected: serde_json::Value = candidate.send().await?.error_for_status()?.json().await?;
+        let guard = format!("election={folder}; token={}", elected["fencing_token"]);
+        let value = http.put(url(&format!("elections/{folder}/value"))).header("Holdfast-Guard", guard);
+        value.body(markers.add("an election value")).send().await?.error_for_status()?;
+
+        let etcd = GrpcClient::new(Access::default().to(node.etcd_address()))?;
+        let request = PutRequest {
+            key: format!("/{folder}").into(),
+            value: markers.add("etcd").into(),
+            ..PutRequest::default()
+        };
+        etcd.call::<_, PutResponse>("/etcdserverpb.KV/Put", request).await?;
+        let mut tree =
+            TreeClient::connect(cluster.wait_zookeeper().await?[0], ConnectRequest::new(40_000)).await?;
+        tree.run(Request::create(format!("/{folder}"), markers.add("ZooKeeper"), 0)).await?;
+
+        // At level 5, so many new versions are written as a file of their own.
+        let value = markers.add("an ingested file");
+        let puts = (0..120).map(|number| json!({ "put": { "key": format!("{folder}/{number}"), "value": value.clone() + &random_text(500) } }));
+        http.post(url("txn"))
+            .json(&json!({ "success": Vec::from_iter(puts) }))
+            .send()
+            .await?
+            .error_for_status()?;
+        Ok(markers)
+    }
+
+    fn add(&mut self, way: &'static str) -> String {
+        let text = random_text(40);
+        self.0.push((way, text.clone()));
+        text
+    }
+
+    fn check(&self, node: &Node, are_visible: bool) -> Result<()> {
+        for (way, text) in &self.0 {
+            let files = files_with(node.data_dir(), text)?;
+            ensure!(files.is_empty() != are_visible, "{}: {way} is in the files {files:?}", node.name());
+        }
+        Ok(())
+    }
+}
+
+#[tokio::test]
+#[ignore = "slow: make test-all"]
+async fn no_value_is_in_a_file_after_a_conversion_a_join_or_a_restore() -> Result<()> {
+    let keys = KeyFile::with(&[1])?;
+    let plain = NodeOptions::default().with_etcd().with_zookeeper();
+    let encrypted = keys.options().with_etcd().with_zookeeper();
+    let mut cluster = Cluster::start_with(2, &plain).await?;
+    cluster.wait_etcd().await?;
+    let before = Markers::write(&cluster, "before").await?;
+    cluster.node_mut(0).stop().await?;
+    before.check(&cluster.nodes()[0], true)?;
+
+    for node in [0, 1] {
+        restart_with(&mut cluster, node, encrypted.args.clone()).await?;
+    }
+    wait_complete(&cluster, 1).await?;
+    cluster.wait_etcd().await?;
+    let after = Markers::write(&cluster, "after").await?;
+    let joined = cluster.start_another(&encrypted).await?;
+    cluster.add_voter(joined).await?;
+    ensure!(cluster.metric(joined, "holdfast_raft_snapshots_installed").await? > 0.0);
+    for node in cluster.nodes() {
+        before.check(node, false)?;
+        after.check(node, false)?;
+    }
+
+    let scratch = Scratch::new()?;
+    let backup = scratch.path().join("backup").display().to_string();
+    let shell = Shell::at(&cluster.endpoints())?;
+    let taken = shell.run(&["backup", &backup])?;
+    ensure!(taken.status.success() && String::from_utf8(taken.stderr)?.contains("--recipient"));
+    // A stop flushes the state.
+    cluster.node_mut(joined).stop().await?;
+    after.check(&cluster.nodes()[joined], false)?;
+    drop(cluster);
+
+    let other = KeyFile::with(&[2])?;
+    let node = Node::new(&Binary::locate()?, scratch.path(), "restored", other.options())?;
+    let dir = node.data_dir().display().to_string();
+    let restore = ["restore", &backup, "--data-dir", &dir];
+    ensure!(shell.refusal(2, &restore)?.contains("--plaintext"));
+    shell.text(&[&restore[..], &["--plaintext"]].concat())?;
+    let (_, value) = &after.0[2];
+    ensure!(!files_with(node.data_dir(), value)?.is_empty());
+    // It is no retry of the plain restore.
+    shell.refusal(4, &[&restore[..], &[&other.flag()]].concat())?;
+    shell.text(&[&restore[..], &[&other.flag(), "--force"]].concat())?;
+    before.check(&node, false)?;
+    after.check(&node, false)?;
+
+    let restored = Cluster::resume(vec![node], scratch).await?;
+    wait_complete(&restored, 2).await?;
+    check_value(&client(&restored)?, "after/rest", value).await?;
+    after.check(&restored.nodes()[0], false)
+}

@@ -1,0 +1,94 @@
+//! A restored cluster waits out the leases of the old one.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, ensure};
+use holdfast_api::error::Applied;
+use holdfast_tests::harness::{Cluster, NodeOptions, Scratch, Shell};
+
+use super::{NAMESPACE, Successor, check_value, client, impatient, problem_of, put, refusal, run};
+
+/// Backs up a cluster, and returns the file.
+async fn back_up(cluster: &Cluster, scratch: &Scratch) -> Result<String> {
+    let file = scratch.path().join("backup").display().to_string();
+    run(&Shell::at(&cluster.endpoints())?, &["backup", &file]).await?;
+    Ok(file)
+}
+
+#[tokio::test]
+#[ignore = "slow: make test-all"]
+async fn config_is_served_at_once_and_a_lock_only_after_the_period_even_across_a_restart() -> Result<()> {
+    const PERIOD: Duration = Duration::from_secs(8);
+    let old = Cluster::start(1).await?;
+    put(&client(&old)?, "kept", "value").await?;
+    let held = client(&old)?.lock(NAMESPACE, "job").acquire().await?;
+    let scratch = Scratch::new()?;
+    let file = back_up(&old, &scratch).await?;
+    let successor = Successor::new(NodeOptions::default())?;
+    let restore = ["restore", &file, "--data-dir", &successor.data_dir(), "--quiet-period", "8s"];
+    run(&Shell::without_endpoint()?, &restore).await?;
+
+    let started = Instant::now();
+    let mut new = successor.start().await?;
+    let client = client(&new)?;
+    check_value(&client, "kept", "value").await?;
+    put(&client, "new", "value").await?;
+    let problem = problem_of(impatient(&client).lock(NAMESPACE, "job").acquire().await, "quiet-period")?;
+    ensure!(problem.applied == Applied::No && problem.detail.contains(" s, until 20"), "{problem:?}");
+    ensure!(problem.delay_remaining_ms.is_some_and(|rest| rest <= 8_000), "{problem:?}");
+
+    new.node_mut(0).restart()?;
+    let lock = client.lock(NAMESPACE, "job").acquire().await?;
+    ensure!(PERIOD <= started.elapsed(), "the lock was granted after {:?}", started.elapsed());
+    ensure!(held.fencing_token() < lock.fencing_token());
+    Ok(())
+}
+
+#[tokio::test]
+async fn the_automatic_period_is_the_longest_lease_and_an_administrator_can_end_it() -> Result<()> {
+    let old = Cluster::start(1).await?;
+    let session = client(&old)?.session(Duration::from_secs(100)).lock_delay(Duration::from_secs(20));
+    let _session = session.id("long").start().await?;
+    let scratch = Scratch::new()?;
+    let file = back_up(&old, &scratch).await?;
+    let successor = Successor::new(NodeOptions::default())?;
+    let restore = ["restore", &file, "--data-dir", &successor.data_dir(), "--quiet-period", "auto"];
+    let text = run(&Shell::without_endpoint()?, &restore).await?;
+    ensure!(text.contains("in the first 2m0s after") && text.contains("session long"), "{text}");
+
+    let new = successor.start().await?;
+    let shell = Shell::at(&new.endpoints())?;
+    let rest = new.metric(0, "holdfast_quiet_period_remaining_seconds").await?;
+    ensure!((60.0..=120.0).contains(&rest), "{rest}");
+    ensure!(run(&shell, &["cluster", "status"]).await?.contains("quiet after a restore"));
+
+    run(&shell, &["cluster", "resume"]).await?;
+    client(&new)?.lock(NAMESPACE, "job").acquire().await?;
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_restore_without_the_flag_warns_and_keeps_its_behavior() -> Result<()> {
+    let old = Cluster::start(1).await?;
+    let _held = client(&old)?.lock(NAMESPACE, "job").acquire().await?;
+    let scratch = Scratch::new()?;
+    let file = back_up(&old, &scratch).await?;
+    let successor = Successor::new(NodeOptions::default())?;
+    let shell = Shell::without_endpoint()?;
+    let data_dir = successor.data_dir();
+    let restore = ["restore", &file, "--data-dir", &data_dir];
+
+    for bad in ["soon", "31d", "-1s"] {
+        refusal(&shell, 2, &[&restore[..], &[&format!("--quiet-period={bad}")]].concat()).await?;
+    }
+    let output = shell.run(&restore)?;
+    ensure!(output.status.success() && String::from_utf8(output.stderr)?.contains("--quiet-period auto"));
+    // The safer command is no retry of the other, so it must not report success.
+    refusal(&shell, 4, &[&restore[..], &["--quiet-period=auto"]].concat()).await?;
+
+    let new = successor.start().await?;
+    let client = client(&new)?;
+    impatient(&client).lock(NAMESPACE, "job").acquire().await?;
+    ensure!(client.cluster_level().await?.value.level == 1);
+    Ok(())
+}
