@@ -132,7 +132,10 @@ impl Repository {
         let graph = &self.package_graph;
         let targets = graph.members().flat_map(|package| &package.targets);
         let root = graph.workspace_root.canonicalize().expect("the workspace exists");
-        let paths = targets.map(|target| target.src_path.canonicalize().expect("a crate has its root file"));
+        // Only the folder is resolved, because a build script may be a link.
+        let paths = targets.filter_map(|BuildTarget { src_path }| {
+            Some(src_path.parent()?.canonicalize().ok()?.join(src_path.file_name()?))
+        });
         paths.filter_map(|path| Some(path.strip_prefix(&root).ok()?.to_string_lossy().into_owned())).collect()
     }
 }
