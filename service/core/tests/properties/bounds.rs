@@ -139,6 +139,7 @@ fn an_expire_entry_ends_a_bounded_number_of_sessions() {
 }
 
 #[test]
+#[ignore = "slow: make test-all"]
 fn an_expire_entry_ends_a_bounded_number_of_owned_claims() {
     let mut store = LimitsStore::founded();
     store.apply_all((0..3).map(|number| create_session(number, 0)));

@@ -107,6 +107,7 @@ fn lock(name: &str) -> LockRef {
 }
 
 #[test]
+#[ignore = "slow: make test-all"]
 fn contended_histories_match_the_model_for_any_batch_boundaries() {
     for_each_of(cases().div_ceil(20), crowd, |seed, log| {
         equals_model(Replica::new(), seed, log)?;

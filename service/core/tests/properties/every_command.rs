@@ -39,6 +39,7 @@ fn every_command_keeps_the_invariants_and_the_state_hash() {
 }
 
 #[test]
+#[ignore = "slow: make test-all"]
 fn every_command_succeeds_and_every_write_of_a_value_meets_each_check() {
     let mut seen = BTreeSet::new();
     for seed in 0..30 {

@@ -19,6 +19,7 @@ fn history(seed: u64) -> History {
 }
 
 #[test]
+#[ignore = "slow: make test-all"]
 fn batches_and_prefix_rollbacks_equal_the_model() {
     for_each_of(cases() / 4, history, |seed, log| equals_model(Replica::new(), seed, log));
 }

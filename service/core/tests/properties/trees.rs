@@ -26,6 +26,7 @@ fn a_tree_stays_whole_at_any_batch_boundary() {
 }
 
 #[test]
+#[ignore = "slow: make test-all"]
 fn a_restore_leaves_a_whole_tree_without_sessions() {
     let mut filled = BTreeSet::new();
     for seed in 0..20 {

@@ -80,6 +80,7 @@ struct CaseCounts {
 }
 
 #[tokio::test]
+#[ignore = "slow: make test-all"]
 async fn every_reader_receives_every_change_once_and_in_order_in_random_histories() {
     let mut cases = CaseCounts::default();
     for seed in 0..SEEDS {

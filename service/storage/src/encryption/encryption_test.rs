@@ -128,6 +128,7 @@ fn check_rows(state: &StateDb, expected: &[(Vec<u8>, Option<Vec<u8>>)]) {
 }
 
 #[test]
+#[ignore = "slow: make test-all"]
 fn a_state_changes_its_key_beside_writes_and_every_crash_names_the_keys_that_it_needs() {
     let dir = TempDir::new().unwrap();
     let path = dir.path().join("state");

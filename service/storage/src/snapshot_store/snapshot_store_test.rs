@@ -179,6 +179,7 @@ fn the_installed_state_is_there_after_a_crash() {
 }
 
 #[test]
+#[ignore = "slow: make test-all"]
 fn no_damaged_byte_of_any_file_is_installed() {
     let node = node();
     node.write("value");

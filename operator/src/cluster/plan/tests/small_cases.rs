@@ -133,6 +133,7 @@ fn check_plan(
 }
 
 #[test]
+#[ignore = "slow: make test-all"]
 fn every_small_case_has_a_plan_that_violates_no_invariant() {
     let mut steps = 0;
     let mut holds = 0;

@@ -112,6 +112,7 @@ async fn unread_responses_take_no_more_than_their_accounts_share() -> Result<()>
 }
 
 #[tokio::test]
+#[ignore = "slow: make test-all"]
 async fn a_connection_without_a_credential_has_few_calls_and_little_time() -> Result<()> {
     let cluster = start_enforced(&[]).await?;
     let server = Access::tls(cluster.security(), "h2")?.to(cluster.nodes()[0].etcd_address());

@@ -72,6 +72,7 @@ async fn long_keys_cannot_make_one_delete_or_the_end_of_a_lease_too_large() -> R
 
 /// Each account may write 1,000 bytes per second, so a write that is charged in full leaves none for a minute or more.
 #[tokio::test]
+#[ignore = "slow: make test-all"]
 async fn copied_restored_deleted_and_compared_bytes_count_against_the_write_rate() -> Result<()> {
     let security = Security::generate()?;
     let options = NodeOptions::default().with_etcd();

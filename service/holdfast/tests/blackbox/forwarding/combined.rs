@@ -10,6 +10,7 @@ use serde_json::json;
 use super::{CONFIG, Duration, LONG_MS, NodeApi, TIMEOUT, json_of, succeed, wait_for_waiting_requests};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: make test-all"]
 async fn requests_are_combined_and_stay_on_their_endpoints() -> Result<()> {
     let cluster = Cluster::start(3).await?;
     let leader = cluster.wait_leader().await?;

@@ -174,6 +174,7 @@ async fn ctrl_z_stops_the_job_and_fg_resumes_it() -> Result<()> {
 }
 
 #[tokio::test]
+#[ignore = "slow: make test-all"]
 async fn a_job_that_stays_stopped_loses_the_lock_and_its_command() -> Result<()> {
     let (_cluster, program) = one_node().await?;
     let script = r#"

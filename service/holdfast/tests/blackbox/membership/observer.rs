@@ -19,6 +19,7 @@ const DELIVERY_TIMEOUT: Duration = Duration::from_secs(30);
 const LEADERLESS: Duration = Duration::from_secs(3);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: make test-all"]
 async fn an_observer_serves_reads_and_watches_and_never_votes() -> Result<()> {
     let mut cluster = Cluster::launch(4, &NodeOptions::default()).await?;
     let result = observe(&mut cluster).await;

@@ -16,6 +16,7 @@ use super::{
 };
 
 #[tokio::test]
+#[ignore = "slow: make test-all"]
 async fn a_retired_cluster_serves_only_stale_reads_and_backups_under_any_leader() -> Result<()> {
     let mut cluster = Cluster::start(3).await?;
     let all = client(&cluster)?;

@@ -21,6 +21,7 @@ const LINGER_BYTES_MAX: usize = 32 << 20;
 const UNBUFFERED_BYTES: usize = 12 << 20;
 
 #[tokio::test]
+#[ignore = "slow: make test-all"]
 async fn oversized_broken_and_slow_requests_are_rejected_and_change_nothing() {
     let fixture = RestFixture::own().await;
     let nodes = fixture.both().await;

@@ -82,6 +82,7 @@ async fn a_watch_from_a_compacted_revision_fails_with_the_oldest_revision() -> R
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: make test-all"]
 async fn a_watch_on_any_node_starts_after_all_acknowledged_writes() -> Result<()> {
     let mut nodes = WatchFixture::start(3, &[]).await?;
     for round in 0..30 {

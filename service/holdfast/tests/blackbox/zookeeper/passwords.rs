@@ -30,6 +30,7 @@ async fn user(cluster: &Cluster, name: &str) -> Result<String> {
 }
 
 #[tokio::test]
+#[ignore = "slow: make test-all"]
 async fn a_client_without_a_valid_token_gets_nothing_and_is_closed() -> Result<()> {
     let cluster = start_secured(1, AccessMode::Enforced, &[]).await?;
     let token = user(&cluster, "app").await?;

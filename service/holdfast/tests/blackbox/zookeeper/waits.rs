@@ -13,6 +13,7 @@ use super::{TIMEOUT, connect, expect_logged, start};
 use crate::access::routes::Api;
 
 #[tokio::test]
+#[ignore = "slow: make test-all"]
 async fn a_session_outlives_its_timeout_while_its_writes_wait_for_the_quota() -> Result<()> {
     let cluster = start_secured(1, AccessMode::Enforced, &[]).await?;
     cluster.bind("cn:app", "user", Some("zookeeper")).await?;

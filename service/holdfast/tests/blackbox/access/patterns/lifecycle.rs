@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 use super::fixture::{TIMEOUT, TestCaller, texts};
 
 #[tokio::test]
+#[ignore = "slow: make test-all"]
 async fn policy_survives_restart_and_snapshot() -> Result<()> {
     let args = ["--raft-snapshot-bytes", "1048576"].map(str::to_owned).to_vec();
     let binary = Binary::locate()?;

@@ -51,6 +51,7 @@ async fn an_emptied_primary_never_changes_its_standby() -> Result<()> {
 }
 
 #[tokio::test]
+#[ignore = "slow: make test-all"]
 async fn a_rolled_back_primary_never_changes_its_standby_even_after_it_has_purged_its_log() -> Result<()> {
     const SECRET: &str = "q7Zk2LmX9vTb4Rw8Ny1C";
     let (mut primary, mut standby) = following().await?;

@@ -274,6 +274,7 @@ impl StoreBuilder<SuiteConfig, SuiteLog, SuiteMachine, TempDir> for SuiteStoreBu
 }
 
 #[tokio::test]
+#[ignore = "slow: make test-all"]
 async fn the_log_store_passes_the_openraft_suite() {
     Suite::test_all(SuiteStoreBuilder).await.unwrap();
 }

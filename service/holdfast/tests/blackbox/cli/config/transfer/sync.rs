@@ -49,6 +49,7 @@ pub(super) async fn contains(path: &Path, wanted: &str) -> Result<()> {
 }
 
 #[tokio::test]
+#[ignore = "slow: make test-all"]
 async fn a_directory_follows_its_prefix_through_an_outage_a_compaction_and_a_restore() -> Result<()> {
     let args = ["--compaction-period-ms", "100", "--found-history-versions", "1", "--found-history-ms", "1"];
     let options = NodeOptions { args: args.map(str::to_owned).to_vec(), env: Vec::new() };
