@@ -49,7 +49,13 @@ impl SeenWal {
             return Ok(false);
         }
         let end_offset = found.len().saturating_sub(END_BYTES as u64);
-        *self = Self { number, inode: found.ino(), end_offset, end: read_at(end_offset, END_BYTES)? };
+        let end = read_at(end_offset, END_BYTES)?;
+        // The previous check may have seen no bytes, or only zeros. But a write after a truncation leaves a hole where the
+        // header of the first record was.
+        if end != [0; END_BYTES] && read_at(0, END_BYTES)? == [0; END_BYTES] {
+            return Ok(false);
+        }
+        *self = Self { number, inode: found.ino(), end_offset, end };
         Ok(true)
     }
 }

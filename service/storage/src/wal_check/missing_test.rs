@@ -192,6 +192,21 @@ fn an_open_log_saves_the_rows_of_a_lost_write_ahead_log_and_fails() {
 }
 
 #[test]
+fn an_open_log_notices_the_truncation_of_rows_that_no_check_has_seen() {
+    let (_dir, path, db) = new_log();
+    append(&db);
+    db.flush_memtable();
+    db.check_files();
+    append(&db);
+    fs::write(wal_of(&path), []).unwrap();
+    append(&db);
+    db.check_files();
+    assert!(db.sticky_error().error().is_some());
+    drop(db);
+    assert_eq!(LogDb::open(&path, ROW, &Keys::default()).unwrap().bounds().last, Some(2));
+}
+
+#[test]
 fn an_open_log_replaces_an_unused_write_ahead_log_and_its_watermark() {
     let (_dir, path, db) = new_log();
     append(&db);
