@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
 use futures_util::future::LocalBoxFuture;
+use holdfast_tests::harness::soak::is_too_slow;
 
 use crate::helm_release::repository;
 use crate::kube::Kube;
@@ -47,12 +48,12 @@ impl Suite {
         let _ = writeln!(std::io::stdout(), "{:>8} {seconds:4} s  {text}", self.name);
     }
 
-    /// Reports a measured time. If it exceeds its bound, the suite goes on and fails at its end.
+    /// Reports a measured time. If it exceeds its bound in the soak, the suite goes on and fails at its end.
     pub(crate) fn bound(&self, what: &str, time: Duration, max: Duration) {
-        let verdict = if time <= max { "within" } else { "FAILED, more than" };
+        let verdict = if time <= max { "within" } else { "MORE THAN" };
         let line = format!("{what}: {} ms ({verdict} {max:?})", time.as_millis());
         self.report(&line);
-        if max < time {
+        if is_too_slow(time, max) {
             self.exceeded.borrow_mut().push(line);
         }
     }
