@@ -16,7 +16,7 @@ unexport HOLDFAST_BIN
 SELECTION := --workspace --locked
 SIM := .ci/run-sim $(if $(FOCUS),--focus='$(FOCUS)')
 # Every test notes here which responses it saw. Together they must have seen all that the OpenAPI document has.
-LEDGER := $(abspath $(CARGO_TARGET_DIR))/ledger
+LEDGER := $(shell realpath -m '$(CARGO_TARGET_DIR)/ledger')
 COMMA := ,
 
 BUILDING := bench dist e2e e2e-if-changed e2e-kind image pgo release-build run schemathesis sim soak test test-all test-ecosystem verify
