@@ -54,6 +54,8 @@ const STORAGE_CHECK_PERIOD: Duration = Duration::from_millis(500);
 /// The remedy for a node whose data is lost.
 const REPLACE_ADVICE: &str = "if the cluster has a quorum without this node, remove it from the cluster and \
                               start a new node with an empty data directory";
+/// The same for a standby, which is no member.
+const RELOAD_ADVICE: &str = "if its primary is intact, start this standby with an empty data directory";
 /// The remedy for a node that lacks an encryption key.
 const KEY_ADVICE: &str =
     "the data is intact, so keep it, and start the node with an --encryption-key-file that has this key";
@@ -116,7 +118,7 @@ impl Node {
         let counters = Arc::new(RaftCounters::default());
         let started = raft::start(Arc::clone(&data), &config.raft, pool.clone(), Arc::clone(&counters)).await;
         let StartedRaft { handle, notices, snapshots, watcher, read_index_task } =
-            started.map_err(|error| start_failed(&config.data_dir, &error, REPLACE_ADVICE))?;
+            started.map_err(|error| start_failed(&config.data_dir, &error, damage_advice(&config)))?;
         let (control, drain) = drain();
         let drain = drain.with_withdrawal(handle.watch_withdrawn()).with_removal(handle.watch_removed());
         let (isolation, isolated) = watch::channel(false);
@@ -243,7 +245,10 @@ impl Node {
         if let Some(log_regression) = self.service.raft.log_regression() {
             return Fatal::new(
                 ExitReason::DataDamaged,
-                format!("node stopped on a fatal error: {log_regression}; {REPLACE_ADVICE}"),
+                format!(
+                    "node stopped on a fatal error: {log_regression}; {}",
+                    damage_advice(&self.service.config)
+                ),
             );
         }
         // Raft stops when its storage fails, and the storage has the better reason.
@@ -313,6 +318,7 @@ impl Node {
         self.service.raft.stop_waiting_for_space();
         self.service.raft.flush().await;
         self.service.audit.flush().await;
+        self.service.raft.check_log_files().await;
     }
 }
 
@@ -409,7 +415,7 @@ async fn open_data(config: &NodeConfig, keys: Keys) -> Result<Arc<DataDir>, Fata
             }
             Ok(Arc::new(data.with_keys(keys)))
         }
-        Ok(Err(error)) => Err(data_refused(&error)),
+        Ok(Err(error)) => Err(open_failed(&error, damage_advice(config))),
         Err(error) => Err(Fatal::new(ExitReason::StorageFailed, error.to_string())),
     }
 }
@@ -419,13 +425,21 @@ async fn bootstrap_restored(config: &NodeConfig, data: &Arc<DataDir>) -> Result<
     let data = Arc::clone(data);
     let member = config.member();
     match tokio::task::spawn_blocking(move || raft::bootstrap_restored(&data, member)).await {
-        Ok(settled) => settled.map_err(|error| start_failed(&config.data_dir, &error, REPLACE_ADVICE)),
+        Ok(settled) => settled.map_err(|error| start_failed(&config.data_dir, &error, damage_advice(config))),
         Err(error) => Err(Fatal::new(ExitReason::StorageFailed, error.to_string())),
     }
 }
 
-/// Returns the exit reason for a data directory that cannot be used.
+const fn damage_advice(config: &NodeConfig) -> &'static str {
+    if config.standby.is_some() { RELOAD_ADVICE } else { REPLACE_ADVICE }
+}
+
+/// Returns the exit reason for a member's data directory that cannot be used.
 pub fn data_refused(error: &OpenError) -> Fatal {
+    open_failed(error, REPLACE_ADVICE)
+}
+
+fn open_failed(error: &OpenError, if_damaged: &str) -> Fatal {
     let exit = match error {
         OpenError::InUse { .. } => ExitReason::DataInUse,
         OpenError::Unwritable { .. } | OpenError::Io { .. } | OpenError::Create(_) => {
@@ -439,14 +453,14 @@ pub fn data_refused(error: &OpenError) -> Fatal {
         OpenError::Older { .. } => ExitReason::DataOlder,
         OpenError::Damaged { .. } | OpenError::Missing { .. } => ExitReason::DataDamaged,
     };
-    let advice = if exit == ExitReason::DataDamaged { format!("; {REPLACE_ADVICE}") } else { String::new() };
+    let advice = if exit == ExitReason::DataDamaged { format!("; {if_damaged}") } else { String::new() };
     Fatal::new(exit, format!("{error}; the data directory was not changed{advice}"))
 }
 
 /// Returns the exit reason for data that cannot be opened. `if_damaged` is the remedy for damage.
 pub(crate) fn start_failed(dir: &Path, error: &StartError, if_damaged: &str) -> Fatal {
     if let StartError::Data(error) = error {
-        return data_refused(error);
+        return open_failed(error, if_damaged);
     }
     let (exit, advice) = match error.failure_kind() {
         FailureKind::Damaged => (ExitReason::DataDamaged, if_damaged),

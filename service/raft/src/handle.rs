@@ -614,6 +614,19 @@ impl Handle {
         self.inner.data.volume().stop_waiting();
     }
 
+    /// Checks the log's files a last time, while the content of a lost one can still be saved from memory.
+    pub async fn check_log_files(&self) {
+        if self.storage_failure().is_some() {
+            return;
+        }
+        let handle = self.clone();
+        // A failure is sticky.
+        let _ = tokio::task::spawn_blocking(move || handle.databases().0.check_files()).await;
+        if let Some(error) = self.storage_failure() {
+            tracing::error!(%error, "the last check of the Raft log failed");
+        }
+    }
+
     /// Makes the state durable, so that the next start replays fewer entries.
     pub async fn flush(&self) {
         let state = self.inner.state.current();

@@ -109,8 +109,18 @@ impl RecordFile<'_> {
 
     /// The valid records that start at or after `offset`, skipping anything invalid between them.
     pub(super) fn records(self, offset: usize) -> impl Iterator<Item = FileRecord> {
+        self.join(self.valid_fragments(offset))
+    }
+
+    /// The records from the one at `offset` on, up to the first that is invalid or incomplete.
+    pub(super) fn leading_records(self, offset: usize) -> impl Iterator<Item = FileRecord> {
+        let next = move |fragment: &Fragment| self.valid_fragment(skip_padding(fragment.end));
+        self.join(std::iter::successors(self.valid_fragment(offset), next))
+    }
+
+    fn join(self, fragments: impl Iterator<Item = Fragment>) -> impl Iterator<Item = FileRecord> {
         let mut partial: Option<FileRecord> = None;
-        self.valid_fragments(offset).filter_map(move |fragment| {
+        fragments.filter_map(move |fragment| {
             let mut record = match fragment.kind {
                 FULL | FIRST => FileRecord { span: fragment.start..fragment.end, payload: Vec::new() },
                 _ => partial.take().filter(|record| record.span.end == fragment.start)?,

@@ -60,6 +60,11 @@ impl Watermark {
         Ok(Self { path, file, sequence })
     }
 
+    /// Returns the number of the last synced write.
+    pub(crate) const fn sequence(&self) -> u64 {
+        self.sequence
+    }
+
     /// Records that the log is synced up to `sequence`. Overwrites part of one sector, and does not wait for the disk.
     pub(crate) fn raise(&mut self, sequence: u64) -> io::Result<()> {
         if self.sequence < sequence {

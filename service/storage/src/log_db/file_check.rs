@@ -2,9 +2,9 @@
 //! writing to a file that no later start can read.
 
 use std::fs::{self, File};
-use std::io::{self, ErrorKind};
-use std::os::unix::fs::{FileExt, MetadataExt};
-use std::path::{Path, PathBuf};
+use std::io::ErrorKind;
+use std::path::PathBuf;
+use std::sync::atomic::Ordering;
 
 use rocksdb::WriteBatch;
 
@@ -12,53 +12,8 @@ use super::LogDb;
 use crate::sticky_error::StorageError;
 use crate::wal_check::{self, WalError};
 
-/// How many of the last bytes of the write-ahead log are compared. Its length alone hides a truncation, because the next
-/// write extends the file again.
-const END_BYTES: usize = 16;
 /// A key that no row has.
 const UNUSED_KEY: &[u8] = b"m";
-
-/// The newest write-ahead log at the previous check.
-#[derive(Debug, Default)]
-pub(super) struct SeenWal {
-    number: u64,
-    inode: u64,
-    end_offset: u64,
-    end: Vec<u8>,
-}
-
-impl SeenWal {
-    /// Returns whether the write-ahead log in `dir` has only grown or been succeeded by another, and if so remembers it.
-    /// An I/O error proves nothing.
-    pub(super) fn follow(&mut self, dir: &Path) -> bool {
-        let Ok(mut logs) = wal_check::write_ahead_logs(dir) else { return true };
-        let Some((number, path)) = logs.pop() else { return false };
-        self.number <= number && self.follow_file(number, &path).unwrap_or(true)
-    }
-
-    fn follow_file(&mut self, number: u64, path: &Path) -> io::Result<bool> {
-        let file = File::open(path)?;
-        let read_at = |offset: u64, len: usize| {
-            let mut bytes = vec![0; len];
-            file.read_at(&mut bytes, offset).map(|read| bytes[..read].to_vec())
-        };
-        let found = file.metadata()?;
-        if number == self.number
-            && (found.ino() != self.inode || read_at(self.end_offset, self.end.len())? != self.end)
-        {
-            return Ok(false);
-        }
-        let end_offset = found.len().saturating_sub(END_BYTES as u64);
-        let end = read_at(end_offset, END_BYTES)?;
-        // The previous check may have seen no bytes, or only zeros. But a write after a truncation leaves a hole where the
-        // header of the first record was.
-        if end != [0; END_BYTES] && read_at(0, END_BYTES)? == [0; END_BYTES] {
-            return Ok(false);
-        }
-        *self = Self { number, inode: found.ino(), end_offset, end };
-        Ok(true)
-    }
-}
 
 impl LogDb {
     /// Sets the sticky error if a file of the log was deleted or cut short. The rows of a lost write-ahead log are still
@@ -74,13 +29,12 @@ impl LogDb {
         if let Err(error) = log.watermark().recreate_if_deleted(&log.path) {
             tracing::warn!(%error, "failed to check the log watermark");
         }
-        let mut seen = log.seen_wal.lock();
-        if seen.follow(&log.path) {
+        if self.is_wal_whole() {
             return;
         }
         let memtable = log.memtable.lock();
         // The lock rules out a switch to the next file during the listing.
-        if seen.follow(&log.path) {
+        if self.is_wal_whole() {
             return;
         }
         // RocksDB does not flush an empty memtable, and would start no new write-ahead log.
@@ -99,6 +53,18 @@ impl LogDb {
             &log.path,
             &std::io::Error::other(detail),
         ));
+    }
+
+    /// Returns whether the newest write-ahead log has all that was synced to it. An I/O error proves nothing.
+    pub(super) fn is_wal_whole(&self) -> bool {
+        let log = &self.log;
+        let mut seen = log.seen_wal.lock();
+        // In this order, so that a concurrent switch to the next file only lowers what is expected.
+        let synced = log.watermark().sequence();
+        let Ok(mut logs) = wal_check::write_ahead_logs(&log.path) else { return true };
+        let start = log.wal_start.load(Ordering::SeqCst);
+        let Some((number, path)) = logs.pop() else { return false };
+        File::open(path).and_then(|file| seen.follow(number, file, start, synced)).unwrap_or(true)
     }
 
     /// Returns a file that cannot be recreated from memory, and that is missing or shorter than RocksDB wrote it.

@@ -16,6 +16,7 @@
 mod disk_usage;
 mod encryption;
 mod file_check;
+mod seen_wal;
 mod sizes;
 mod tail;
 
@@ -35,7 +36,7 @@ use rocksdb::{
 use tokio::sync::watch;
 
 use crate::encryption::{DatabaseKeys, Keys};
-use crate::log_db::file_check::SeenWal;
+use crate::log_db::seen_wal::SeenWal;
 use crate::log_db::sizes::EntrySizes;
 use crate::log_db::tail::TailCache;
 use crate::log_sync::{FlushCallback, LogSync, SyncRequest, SyncStats, Wal};
@@ -168,6 +169,8 @@ struct SharedLog {
     compactions: Mutex<Compactions>,
     watermark: Mutex<Watermark>,
     seen_wal: Mutex<SeenWal>,
+    /// The sequence number of the last write before the newest write-ahead log.
+    wal_start: AtomicU64,
     /// Held while the queue is written and synced, and while the write-ahead log is switched (invariant 3).
     memtable: Mutex<MemtableUsage>,
     /// The size of the purged entries that the files may still have.
@@ -255,8 +258,7 @@ impl LogDb {
         memtable.bytes = memtable.bytes.max(number(&db, rocksdb::properties::CUR_SIZE_ACTIVE_MEM_TABLE));
         let watermark = Watermark::create(path, db.latest_sequence_number())
             .map_err(|error| StorageError::failed("write the watermark of the Raft log", path, &error))?;
-        let mut seen_wal = SeenWal::default();
-        seen_wal.follow(path);
+        let wal_start = AtomicU64::new(db.latest_sequence_number());
         let sticky_error = StickyError::default();
         let end = bounds.last.or(bounds.purged).map_or(0, |last| last + 1);
         let log = Arc::new(SharedLog {
@@ -271,12 +273,15 @@ impl LogDb {
             switch_bytes: AtomicU64::new(MEMTABLE_BYTES_SWITCH),
             compactions: Mutex::new(Compactions::Undecided),
             watermark: Mutex::new(watermark),
-            seen_wal: Mutex::new(seen_wal),
+            seen_wal: Mutex::default(),
+            wal_start,
             memtable: Mutex::new(memtable),
             stale_bytes: stale_bytes.into(),
         });
         let sync = LogSync::start(Arc::clone(&log), sticky_error, path)?;
         let opened = Self { sync, log };
+        // Remembers the file, so that its replacement is noticed.
+        opened.is_wal_whole();
         opened.follow_key_file()?;
         Ok(opened)
     }
@@ -614,6 +619,7 @@ impl SharedLog {
 
     /// Begins the next memtable and write-ahead log. Everything in the old one must be synced (invariant 3).
     fn switch(&self, memtable: &mut MemtableUsage) -> Result<(), StorageError> {
+        self.wal_start.store(self.db.latest_sequence_number(), Ordering::SeqCst);
         let mut options = FlushOptions::default();
         options.set_wait(false);
         self.db

@@ -93,7 +93,7 @@ impl fmt::Display for MissingWrites {
 }
 
 /// Returns the sequence number of the first write in a record, and the number of writes (`db/write_batch.cc` of RocksDB).
-fn batch_header(record: &[u8]) -> Option<(u64, u64)> {
+pub(crate) fn batch_header(record: &[u8]) -> Option<(u64, u64)> {
     let (first, rest) = record.split_first_chunk()?;
     Some((u64::from_le_bytes(*first), u32::from_le_bytes(*rest.first_chunk()?).into()))
 }

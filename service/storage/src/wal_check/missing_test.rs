@@ -192,18 +192,35 @@ fn an_open_log_saves_the_rows_of_a_lost_write_ahead_log_and_fails() {
 }
 
 #[test]
-fn an_open_log_notices_the_truncation_of_rows_that_no_check_has_seen() {
-    let (_dir, path, db) = new_log();
-    append(&db);
-    db.flush_memtable();
-    db.check_files();
-    append(&db);
-    fs::write(wal_of(&path), []).unwrap();
-    append(&db);
-    db.check_files();
-    assert!(db.sticky_error().error().is_some());
-    drop(db);
-    assert_eq!(LogDb::open(&path, ROW, &Keys::default()).unwrap().bounds().last, Some(2));
+fn an_open_log_notices_any_cut_whenever_it_was_last_checked() {
+    let mut random = StdRng::seed_from_u64(2);
+    for run in 0..40 {
+        let (_dir, path, db) = new_log();
+        for _ in 0..random.random_range(0..10) {
+            match random.random_range(0..8) {
+                0 => db.flush_memtable(),
+                1..=3 => db.check_files(),
+                _ => vote(&db, &vec![0; 1 << random.random_range(0..21)]),
+            }
+        }
+        append(&db);
+        if random.random() {
+            db.check_files();
+        }
+        assert_eq!(db.sticky_error().error(), None, "run {run}");
+
+        let wal = fs::File::options().write(true).open(wal_of(&path)).unwrap();
+        let len = wal.metadata().unwrap().len();
+        wal.set_len([0, len - 1, random.random_range(0..len)][run % 3]).unwrap();
+        if random.random() {
+            append(&db);
+        }
+        db.check_files();
+        assert!(db.sticky_error().error().is_some(), "run {run}");
+        let bounds = db.bounds();
+        drop(db);
+        assert_eq!(LogDb::open(&path, ROW, &Keys::default()).unwrap().bounds(), bounds, "run {run}");
+    }
 }
 
 #[test]

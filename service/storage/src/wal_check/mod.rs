@@ -19,6 +19,7 @@ use std::path::{Path, PathBuf};
 use std::{fmt, io};
 
 pub use missing::MissingWrites;
+pub(crate) use missing::batch_header;
 use rocksdb::{WriteBatch, WriteBatchIterator};
 
 use crate::durable;

@@ -307,6 +307,21 @@ async fn a_running_node_saves_a_deleted_write_ahead_log_and_stops_for_any_delete
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs an optimized server: make test-all"]
+async fn a_stopping_node_saves_a_write_ahead_log_that_was_just_cut() -> Result<()> {
+    let mut voter = Voter::used().await?;
+    let wal = voter.wal()?;
+    // Paused, so that the signal finds it running even if a periodic check is due.
+    voter.cluster.node_mut(0).pause()?;
+    Harm::CutTo(wal.metadata()?.len() / 2).apply(&wal)?;
+    voter.cluster.node_mut(0).terminate()?;
+    voter.cluster.node_mut(0).resume()?;
+    voter.cluster.node_mut(0).wait_exit(TIMEOUT).await?;
+    ensure!(!voter.refuses().await?, "{}", voter.last_line());
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs an optimized server: make test-all"]
 async fn repair_gives_up_a_lost_log_only_when_forced_and_keeps_what_the_state_has() -> Result<()> {
     let mut voter = Voter::used().await?;
     voter.cluster.node_mut(0).stop().await?;

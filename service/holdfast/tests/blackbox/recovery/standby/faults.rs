@@ -303,3 +303,19 @@ async fn an_encrypted_primary_needs_a_key_on_its_standby_or_consent_to_plaintext
     ensure!(stores(&plain, SECRET)?, "the search does not find the value");
     Ok(())
 }
+
+#[tokio::test]
+async fn a_damaged_standby_is_not_told_to_leave_a_cluster() -> Result<()> {
+    let (_primary, mut standby) = following().await?;
+    let node = standby.node_mut(0);
+    node.kill()?;
+    for file in ["log/CURRENT", "CURRENT_STATE"] {
+        std::fs::write(node.data_dir().join(file), "damaged")?;
+        node.start()?;
+        ensure!(node.wait_exit(TIMEOUT).await?.code() == Some(14), "{}", node.log_tail());
+        let log = std::fs::read_to_string(node.log())?;
+        let message = log.lines().last().unwrap_or_default();
+        ensure!(message.contains("start this standby with an empty"), "{message}");
+    }
+    Ok(())
+}
