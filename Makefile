@@ -72,7 +72,7 @@ test: export RUST_TEST_THREADS ?= $(shell echo $$(($$(nproc) * 2)))
 test:
 	@rm -rf '$(LEDGER)'
 	@mkdir -p '$(LEDGER)'
-	HOLDFAST_LEDGER='$(LEDGER)' cargo test --locked --no-fail-fast -- $(subst $(COMMA), ,$(TESTS))
+	HOLDFAST_LEDGER='$(LEDGER)' cargo test --locked --no-fail-fast $(if $(TESTS),-- $(subst $(COMMA), ,$(TESTS)) | .ci/require-tests)
 
 ifeq ($(TESTS),)
 test-all: test
