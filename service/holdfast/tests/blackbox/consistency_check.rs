@@ -10,6 +10,7 @@ use anyhow::{Context, Result, ensure};
 use holdfast_api::client::{Client, WriteOptions};
 use holdfast_tests::harness::{Binary, Cluster, NodeOptions, Polled, Shell, poll};
 use serde_json::{Value, json};
+use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
@@ -19,6 +20,8 @@ use crate::rest::wire::{RawRequest, RawResponse, exchange, raw_request};
 const TIMEOUT: Duration = Duration::from_secs(40);
 /// Pause between two writes of the client that must see no error.
 const WRITE_PAUSE: Duration = Duration::from_millis(10);
+/// The writes of that client that count as evidence.
+const WRITES_MIN: usize = 50;
 
 async fn start(bug: &str) -> Result<Cluster> {
     let env = vec![("HOLDFAST_SEEDED_BUG".to_owned(), bug.to_owned())];
@@ -108,13 +111,21 @@ async fn check_rebuilt(cluster: &Cluster, node: usize) -> Result<()> {
 struct SteadyWriter {
     stop: CancellationToken,
     writing: JoinHandle<Result<usize>>,
+    written: watch::Receiver<usize>,
 }
 
 impl SteadyWriter {
     fn start(endpoints: &[String]) -> Result<Self> {
         let client = Client::new(endpoints)?;
         let stop = CancellationToken::new();
-        Ok(Self { writing: tokio::spawn(write(client, stop.clone())), stop })
+        let (progress, written) = watch::channel(0);
+        Ok(Self { writing: tokio::spawn(write(client, stop.clone(), progress)), stop, written })
+    }
+
+    /// Waits for further writes, or for an error, which `finish` returns.
+    async fn wait_for_more(&mut self, writes: usize) {
+        let goal = *self.written.borrow() + writes;
+        drop(self.written.wait_for(|written| goal <= *written).await);
     }
 
     /// Stops the writer. Returns its number of writes, or its first error.
@@ -124,13 +135,14 @@ impl SteadyWriter {
     }
 }
 
-async fn write(client: Client, stop: CancellationToken) -> Result<usize> {
+async fn write(client: Client, stop: CancellationToken, progress: watch::Sender<usize>) -> Result<usize> {
     let mut written = 0;
     while !stop.is_cancelled() {
         let key = format!("steady/{}", written % 100);
         let response = client.put_config("default", &key, "x", "text/plain", &WriteOptions::default()).await;
         response.with_context(|| format!("write {written}"))?;
         written += 1;
+        progress.send_replace(written);
         tokio::time::sleep(WRITE_PAUSE).await;
     }
     Ok(written)
@@ -144,13 +156,14 @@ async fn a_leader_that_lost_a_row_stops_serving_without_client_errors() -> Resul
 }
 
 async fn lose_on_the_leader(cluster: &mut Cluster) -> Result<()> {
-    let writer = SteadyWriter::start(&cluster.endpoints())?;
+    let mut writer = SteadyWriter::start(&cluster.endpoints())?;
     let wrong = cluster.wait_leader().await?;
     let lost = config(&lost_by(cluster, wrong));
     send(cluster, wrong, &raw_request("PUT", lost).body("x")).await?.expect(201);
     wait_out_of_service(cluster, wrong).await?;
     check_out_of_service(cluster, wrong).await?;
     wait_reported(cluster, wrong, "state-differs", false).await?;
+    writer.wait_for_more(WRITES_MIN).await;
 
     // Check the first response after a restart, before the node can have compared any hashes.
     cluster.node_mut(wrong).restart()?;
@@ -170,7 +183,7 @@ async fn lose_on_the_leader(cluster: &mut Cluster) -> Result<()> {
     ensure!(done.contains("was rebuilt from the leader's state"), "{done}");
     check_rebuilt(cluster, wrong).await?;
     let written = writer.finish().await?;
-    ensure!(written >= 50, "{written} writes prove nothing");
+    ensure!(written >= WRITES_MIN, "{written} writes prove nothing");
     Ok(())
 }
 
