@@ -621,7 +621,7 @@ impl Handle {
         }
         let handle = self.clone();
         // A failure is sticky.
-        let _ = tokio::task::spawn_blocking(move || handle.databases().0.check_files()).await;
+        let _ = tokio::task::spawn_blocking(move || handle.databases().0.recheck_files()).await;
         if let Some(error) = self.storage_failure() {
             tracing::error!(%error, "the last check of the Raft log failed");
         }

@@ -55,6 +55,12 @@ impl LogDb {
         ));
     }
 
+    /// Like [`Self::check_files`], but also reads the records that have passed an earlier check.
+    pub fn recheck_files(&self) {
+        self.log.seen_wal.lock().rewind();
+        self.check_files();
+    }
+
     /// Returns whether the newest write-ahead log has all that was synced to it. An I/O error proves nothing.
     pub(super) fn is_wal_whole(&self) -> bool {
         let log = &self.log;

@@ -23,6 +23,12 @@ pub(super) struct SeenWal {
 }
 
 impl SeenWal {
+    /// Makes the next check begin with the first record.
+    pub(super) const fn rewind(&mut self) {
+        self.offset = 0;
+        self.preceding = 0;
+    }
+
     /// Returns whether the write-ahead log `number` has the writes after the sequence number `start`, up to `synced`.
     pub(super) fn follow(
         &mut self,

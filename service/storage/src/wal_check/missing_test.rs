@@ -224,6 +224,21 @@ fn an_open_log_notices_any_cut_whenever_it_was_last_checked() {
 }
 
 #[test]
+fn the_last_check_saves_a_record_that_was_overwritten_after_its_first_check() {
+    let (_dir, path, db) = new_log();
+    append(&db);
+    append(&db);
+    db.recheck_files();
+    assert_eq!(db.sticky_error().error(), None);
+    let mut bytes = fs::read(wal_of(&path)).unwrap();
+    bytes[10] ^= 1;
+    fs::write(wal_of(&path), bytes).unwrap();
+    db.recheck_files();
+    drop(db);
+    assert_eq!(LogDb::open(&path, ROW, &Keys::default()).unwrap().bounds().last, Some(1));
+}
+
+#[test]
 fn an_open_log_replaces_an_unused_write_ahead_log_and_its_watermark() {
     let (_dir, path, db) = new_log();
     append(&db);
