@@ -22,4 +22,4 @@ mod waits;
 mod warnings;
 pub mod watch;
 
-pub use node::{ListenError, Node, PeerListeners, data_refused, listen};
+pub use node::{ListenError, Node, PeerListeners, damage_advice, data_refused, listen, open_failed};

@@ -118,7 +118,9 @@ impl Node {
         let counters = Arc::new(RaftCounters::default());
         let started = raft::start(Arc::clone(&data), &config.raft, pool.clone(), Arc::clone(&counters)).await;
         let StartedRaft { handle, notices, snapshots, watcher, read_index_task } =
-            started.map_err(|error| start_failed(&config.data_dir, &error, damage_advice(&config)))?;
+            started.map_err(|error| {
+                start_failed(&config.data_dir, &error, damage_advice(config.standby.is_some()))
+            })?;
         let (control, drain) = drain();
         let drain = drain.with_withdrawal(handle.watch_withdrawn()).with_removal(handle.watch_removed());
         let (isolation, isolated) = watch::channel(false);
@@ -247,7 +249,7 @@ impl Node {
                 ExitReason::DataDamaged,
                 format!(
                     "node stopped on a fatal error: {log_regression}; {}",
-                    damage_advice(&self.service.config)
+                    damage_advice(self.service.config.standby.is_some())
                 ),
             );
         }
@@ -415,7 +417,7 @@ async fn open_data(config: &NodeConfig, keys: Keys) -> Result<Arc<DataDir>, Fata
             }
             Ok(Arc::new(data.with_keys(keys)))
         }
-        Ok(Err(error)) => Err(open_failed(&error, damage_advice(config))),
+        Ok(Err(error)) => Err(open_failed(&error, damage_advice(config.standby.is_some()))),
         Err(error) => Err(Fatal::new(ExitReason::StorageFailed, error.to_string())),
     }
 }
@@ -425,13 +427,15 @@ async fn bootstrap_restored(config: &NodeConfig, data: &Arc<DataDir>) -> Result<
     let data = Arc::clone(data);
     let member = config.member();
     match tokio::task::spawn_blocking(move || raft::bootstrap_restored(&data, member)).await {
-        Ok(settled) => settled.map_err(|error| start_failed(&config.data_dir, &error, damage_advice(config))),
+        Ok(settled) => settled
+            .map_err(|error| start_failed(&config.data_dir, &error, damage_advice(config.standby.is_some()))),
         Err(error) => Err(Fatal::new(ExitReason::StorageFailed, error.to_string())),
     }
 }
 
-const fn damage_advice(config: &NodeConfig) -> &'static str {
-    if config.standby.is_some() { RELOAD_ADVICE } else { REPLACE_ADVICE }
+/// Returns the remedy for damaged data.
+pub const fn damage_advice(is_standby: bool) -> &'static str {
+    if is_standby { RELOAD_ADVICE } else { REPLACE_ADVICE }
 }
 
 /// Returns the exit reason for a member's data directory that cannot be used.
@@ -439,7 +443,8 @@ pub fn data_refused(error: &OpenError) -> Fatal {
     open_failed(error, REPLACE_ADVICE)
 }
 
-fn open_failed(error: &OpenError, if_damaged: &str) -> Fatal {
+/// The same for any node. `if_damaged` is the remedy for damage.
+pub fn open_failed(error: &OpenError, if_damaged: &str) -> Fatal {
     let exit = match error {
         OpenError::InUse { .. } => ExitReason::DataInUse,
         OpenError::Unwritable { .. } | OpenError::Io { .. } | OpenError::Create(_) => {

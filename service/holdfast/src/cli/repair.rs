@@ -6,9 +6,9 @@ use std::path::PathBuf;
 
 use clap::Args;
 use holdfast_cli::output;
-use holdfast_node::data_refused;
+use holdfast_node::{damage_advice, open_failed};
 use holdfast_runtime::exit::{ExitReason, Fatal};
-use holdfast_storage::data_dir::{Repair, RepairError};
+use holdfast_storage::data_dir::{Repair, RepairError, StandbyMarker};
 use holdfast_storage::wal_check::{InvalidTail, WalError};
 
 const LOG_RISK: &str = "\
@@ -17,6 +17,12 @@ risk      If the node had acknowledged these entries or votes, it forgets them. 
           that remembers the acknowledgement stops this node with code 14 again.
 instead   If the other members have a quorum, remove this member and add a new node on an empty
           data directory. That loses nothing. If a file was only moved away, put it back.";
+
+const STANDBY_RISK: &str = "\
+risk      The standby forgets these entries. Until it has caught up again, a promotion loses them,
+          and cannot tell since when writes are missing.
+instead   If its primary is intact, start this standby with an empty data directory. That loses
+          nothing. If a file was only moved away, put it back.";
 
 const AFTER_LOSS: &str = "\
 then      Keep clients away until you have backed up the cluster and restored it. A restore ends all
@@ -46,6 +52,8 @@ pub(super) struct RepairArgs {
 /// # Errors
 /// [`Fatal`] when cuts are needed but not forced, or cannot repair the directory.
 pub(super) fn run(RepairArgs { data_dir, force }: &RepairArgs) -> Result<(), Fatal> {
+    let is_standby = StandbyMarker::is_in(data_dir);
+    let failed = |error| failed(error, is_standby);
     let repair = Repair::plan(data_dir).map_err(failed)?;
     if repair.tails().is_empty() && repair.missing().is_none() {
         return output::line(
@@ -57,7 +65,7 @@ pub(super) fn run(RepairArgs { data_dir, force }: &RepairArgs) -> Result<(), Fat
     let is_risky = repair.missing().is_some()
         || repair.tails().iter().any(|tail| tail.loss.is_some() && tail.damage.is_some());
     if is_risky {
-        report.push(LOG_RISK.to_owned());
+        report.push(if is_standby { STANDBY_RISK } else { LOG_RISK }.to_owned());
     }
     // A closed standard output must not make a repair that was not done look successful.
     output::line(&report.join("\n")).map_err(|fatal| Fatal::new(ExitReason::Refused, fatal.reason))?;
@@ -74,7 +82,7 @@ pub(super) fn run(RepairArgs { data_dir, force }: &RepairArgs) -> Result<(), Fat
         output::line(&format!("kept      {} (the bytes that were cut off)", copy.display()))?;
     }
     output::line("next      start the node")?;
-    if is_risky { output::line(AFTER_LOSS) } else { Ok(()) }
+    if is_risky && !is_standby { output::line(AFTER_LOSS) } else { Ok(()) }
 }
 
 fn describe(tail: &InvalidTail) -> String {
@@ -88,16 +96,17 @@ fn describe(tail: &InvalidTail) -> String {
     )
 }
 
-fn failed(error: RepairError) -> Fatal {
+fn failed(error: RepairError, is_standby: bool) -> Fatal {
+    let remedy = if is_standby { damage_advice(true) } else { "replace the member" };
     match &error {
         RepairError::NoData(_) => Fatal::new(ExitReason::NotFound, error.to_string()),
-        RepairError::Directory(error) => data_refused(error),
+        RepairError::Directory(error) => open_failed(error, damage_advice(is_standby)),
         RepairError::Database(WalError::Io { source, .. }) if source.kind() != ErrorKind::NotFound => {
             Fatal::new(ExitReason::StorageFailed, error.to_string())
         }
         RepairError::Database(_) => Fatal::new(
             ExitReason::DataDamaged,
-            format!("{error}; this cannot be repaired: replace the member, or restore a backup"),
+            format!("{error}; this cannot be repaired: {remedy}, or restore a backup"),
         ),
     }
 }

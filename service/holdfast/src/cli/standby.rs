@@ -133,7 +133,7 @@ fn describe_source(manifest: &Manifest, force: bool) -> String {
     }
     let lost = match manifest.standby.as_ref().and_then(|standby| standby.complete_as_of.as_deref()) {
         Some(time) => format!("at most the writes that were acknowledged after {}", printable(time)),
-        None => "all later writes; the standby had never caught up".to_owned(),
+        None => "all later writes; the standby had never caught up, or was repaired since".to_owned(),
     };
     format!(
         "{promoted}lost      {lost}\n\

@@ -5,7 +5,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use super::{
-    DirLock, IDENTITY, LOG, OpenError, STATE, io_error, lock, names_in, read_identity, read_pointer,
+    DirLock, IDENTITY, LOG, OpenError, STATE, StandbyMarker, io_error, lock, names_in, read_identity,
+    read_pointer,
 };
 use crate::durable;
 use crate::wal_check::{self, Database, InvalidTail, MissingWrites, WalError};
@@ -68,7 +69,9 @@ impl Repair {
     /// # Errors
     /// When the data directory cannot be written.
     pub fn accept_missing(&self) -> Result<(), RepairError> {
-        Ok(self.missing.iter().try_for_each(MissingWrites::accept)?)
+        let Some(missing) = &self.missing else { return Ok(()) };
+        StandbyMarker::forget_time(&self.root)?;
+        Ok(missing.accept()?)
     }
 
     /// Makes a durable copy of one of the [`Self::tails`], then cuts it off. Returns the path of the copy.
@@ -89,6 +92,7 @@ impl Repair {
             durable::sync_dir(&self.root)
         };
         copy().map_err(|source| io_error("write", &dir, source))?;
+        StandbyMarker::forget_time(&self.root)?;
         tail.cut()?;
         Ok(dir.join(name))
     }

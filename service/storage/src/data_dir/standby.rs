@@ -1,5 +1,7 @@
 //! The file `STANDBY`, which marks the directory of a standby and has what that knows about its primary.
 
+use std::path::Path;
+
 use super::{DataDir, OpenError, read, write};
 use crate::record::RecordKind;
 
@@ -42,21 +44,41 @@ impl DataDir {
         if !self.is_standby {
             return Ok(StandbyMarker::default());
         }
-        let (_, payload) = read(&self.root, STANDBY, STANDBY_RECORD)?;
-        let time = payload.get(1..).and_then(|time| time.try_into().ok());
-        Ok(StandbyMarker {
-            has_diverged: payload.first() == Some(&1),
-            complete_as_of: time.map(i64::from_le_bytes),
-        })
+        StandbyMarker::read(&self.root)
     }
 
     /// Stores the marker. The log must be synced first. Blocks.
     pub fn store_standby_marker(&self, marker: StandbyMarker) -> Result<(), OpenError> {
+        marker.write(&self.root)
+    }
+}
+
+impl StandbyMarker {
+    /// Returns whether a data directory has one, even if that directory is too damaged to open.
+    pub fn is_in(root: &Path) -> bool {
+        root.join(STANDBY).exists()
+    }
+
+    /// Forgets up to which time a standby's log is complete. This must precede any loss of its entries.
+    pub(super) fn forget_time(root: &Path) -> Result<(), OpenError> {
+        if !Self::is_in(root) {
+            return Ok(());
+        }
+        Self { complete_as_of: None, ..Self::read(root)? }.write(root)
+    }
+
+    fn read(root: &Path) -> Result<Self, OpenError> {
+        let (_, payload) = read(root, STANDBY, STANDBY_RECORD)?;
+        let time = payload.get(1..).and_then(|time| time.try_into().ok());
+        Ok(Self { has_diverged: payload.first() == Some(&1), complete_as_of: time.map(i64::from_le_bytes) })
+    }
+
+    fn write(self, root: &Path) -> Result<(), OpenError> {
         let payload = |out: &mut Vec<u8>| {
-            out.push(u8::from(marker.has_diverged));
-            out.extend(marker.complete_as_of.iter().flat_map(|time| time.to_le_bytes()));
+            out.push(u8::from(self.has_diverged));
+            out.extend(self.complete_as_of.iter().flat_map(|time| time.to_le_bytes()));
         };
-        write(&self.root, STANDBY, &STANDBY_RECORD.seal(STANDBY.as_bytes(), payload))
+        write(root, STANDBY, &STANDBY_RECORD.seal(STANDBY.as_bytes(), payload))
     }
 }
 

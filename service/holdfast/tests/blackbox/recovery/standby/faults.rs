@@ -316,6 +316,36 @@ async fn a_damaged_standby_is_not_told_to_leave_a_cluster() -> Result<()> {
         let log = std::fs::read_to_string(node.log())?;
         let message = log.lines().last().unwrap_or_default();
         ensure!(message.contains("start this standby with an empty"), "{message}");
+        let dir = node.data_dir().display().to_string();
+        let message = refusal(&Shell::without_endpoint()?, 14, &["repair", "--data-dir", &dir]).await?;
+        ensure!(message.contains("start this standby with an empty"), "{message}");
     }
     Ok(())
+}
+
+#[tokio::test]
+async fn a_repaired_standby_is_not_complete_until_it_has_caught_up_again() -> Result<()> {
+    let (mut primary, mut standby) = following().await?;
+    let near = client(&standby)?;
+    // The time of the first poll is stored before the next one begins.
+    wait_caught_up(&near).await?;
+    primary.node_mut(0).kill()?;
+    let node = standby.node_mut(0);
+    node.kill()?;
+    for file in std::fs::read_dir(node.data_dir().join("log"))? {
+        let path = file?.path();
+        if path.extension().is_some_and(|extension| extension == "log") {
+            std::fs::remove_file(path)?;
+        }
+    }
+    let dir = node.data_dir().display().to_string();
+    let report = Shell::without_endpoint()?.text(&["repair", "--data-dir", &dir, "--force"])?;
+    node.start()?;
+    let view = wait_status(&near, "a failed poll", |view| view.cause.is_some()).await?;
+    ensure!(view.complete_as_of.is_none(), "{view:?}");
+    ensure!(!report.contains("this member"), "{report}");
+
+    primary.node_mut(0).start()?;
+    wait_caught_up(&near).await?;
+    wait_value(&near, "key", "kept").await
 }
