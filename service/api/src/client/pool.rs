@@ -61,6 +61,8 @@ fn build(settings: &PoolSettings) -> reqwest::Result<reqwest::Client> {
     let builder = reqwest::Client::builder();
     #[cfg(feature = "tls")]
     let builder = builder.tls_backend_preconfigured(settings.tls.rustls_config());
+    #[cfg(target_os = "linux")]
+    let builder = builder.tcp_user_timeout(TCP_USER_TIMEOUT);
     builder
         .http1_only()
         .no_proxy()
@@ -71,6 +73,5 @@ fn build(settings: &PoolSettings) -> reqwest::Result<reqwest::Client> {
         .pool_idle_timeout(POOL_IDLE)
         .tcp_nodelay(true)
         .tcp_keepalive(TCP_USER_TIMEOUT / 2)
-        .tcp_user_timeout(TCP_USER_TIMEOUT)
         .build()
 }
