@@ -1,10 +1,13 @@
 // Maps the commands of clients/DRIVER.md to the client's public API.
+import assert from "node:assert/strict";
 import { once } from "node:events";
-import { appendFileSync } from "node:fs";
+import { appendFileSync, existsSync } from "node:fs";
 import { createInterface } from "node:readline";
 import { setTimeout as sleep } from "node:timers/promises";
 
 import { AbortError, Client, HoldfastError, LockLostError } from "holdfast-client";
+
+import { interruptRounds } from "./interruptions.js";
 
 const OWN_CODES = ["lock-lost", "unavailable", "aborted", "closed", "config-unusable"];
 const REASONS = { deadline: "deadline", "max-hold": "deadline", revoked: "revoked", "session-ended": "revoked" };
@@ -13,15 +16,34 @@ const client = new Client({ onWarning: (message) => process.stderr.write(`${mess
 const sessions = new Map();
 const locks = new Map();
 let watch;
+let live;
 
 function claimOptions(command) {
   return {
     ...(command.session ? { session: sessions.get(command.session) } : { ttlMs: command.ttl_ms }),
-    waitMs: command.wait_ms ?? 0,
+    waitMs: command.forever ? Infinity : (command.wait_ms ?? 0),
     shared: command.shared,
     minHoldMs: command.min_hold_ms || undefined,
     maxHoldMs: command.max_hold_ms || undefined,
   };
+}
+
+/** Returns the arguments of `lockSet` and `withLockSet`. */
+function setOf(command, { shared, minHoldMs, maxHoldMs, ...options }) {
+  assert(minHoldMs === undefined && maxHoldMs === undefined, "a lock set has no minimum or maximum hold");
+  return [[command.lock, ...command.also].map((name) => ({ name, shared })), options];
+}
+
+function acquire(command, signal) {
+  const options = { ...claimOptions(command), signal };
+  return command.also?.length ? client.lockSet(...setOf(command, options)) : client.lock(command.lock, options);
+}
+
+function inBlock(command, signal, block) {
+  const options = { ...claimOptions(command), signal };
+  return command.also?.length
+    ? client.withLockSet(...setOf(command, options), block)
+    : client.withLock(command.lock, options, block);
 }
 
 function guardOf({ lock, token }) {
@@ -64,7 +86,7 @@ async function work(command) {
   }
   try {
     for (let round = 0; round < command.rounds; round += 1) {
-      await client.withLock(command.lock, claimOptions(command), block);
+      await inBlock(command, undefined, block);
     }
   } catch (error) {
     record(error instanceof LockLostError ? "lost" : "error", {
@@ -73,6 +95,18 @@ async function work(command) {
     });
   }
   record("done");
+}
+
+/** The client gives a config as items, whose names are paths. */
+function treeOf(snapshot) {
+  const tree = {};
+  for (const [name, item] of snapshot.items) {
+    const path = name.split("/");
+    const leaf = path.pop();
+    const parent = path.reduce((node, segment) => (node[segment] ??= {}), tree);
+    parent[leaf] = /^application\/(.+\+)?json/.test(item.contentType) ? item.json() : item.text;
+  }
+  return tree;
 }
 
 const commands = {
@@ -85,7 +119,7 @@ const commands = {
   async lock(command) {
     const signal = command.cancel_ms ? AbortSignal.timeout(command.cancel_ms) : undefined;
     try {
-      const lock = await client.lock(command.lock, { ...claimOptions(command), signal });
+      const lock = await acquire(command, signal);
       locks.set(command.lock, lock);
       return { token: lock.token };
     } catch (error) {
@@ -107,11 +141,10 @@ const commands = {
   downgrade: (command) => locks.get(command.lock).downgrade(),
   release: (command) => locks.get(command.lock).release(),
   work: (command) => void work(command),
-  nest(command) {
-    const options = claimOptions(command);
-    return client.withLock(command.lock, options, ({ signal }) =>
-      client.withLock(command.lock, { ...options, signal }, () => undefined),
-    );
+  nest: (command) => inBlock(command, undefined, ({ signal }) => inBlock(command, signal, () => undefined)),
+  async interrupt(command) {
+    const run = (index, signal, block) => inBlock({ ...command, lock: `${command.lock}/${index}` }, signal, block);
+    return { interrupted: await interruptRounds(command.rounds, command.seed ?? 0, run) };
   },
   close: (command) => client.close({ keepSessions: command.keep_sessions }),
   async get(command) {
@@ -136,6 +169,21 @@ const commands = {
     const { value: event } = await watch.next();
     return { values: event.changes.map((change) => change.item?.text) };
   },
+  async live(command) {
+    function onChange(next) {
+      if (command.reject && JSON.stringify(treeOf(next)).includes(command.reject)) {
+        throw new Error(`the config contains ${command.reject}`);
+      }
+    }
+    live = await client.liveConfig(command.release || command.prefixes, {
+      released: Boolean(command.release),
+      cacheFile: command.cache || undefined,
+      onChange,
+      health: command.health_file ? () => existsSync(command.health_file) : undefined,
+    });
+  },
+  config: () => ({ config: treeOf(live.current) }),
+  end_live: () => live.close(),
 };
 
 for await (const line of createInterface({ input: process.stdin })) {
