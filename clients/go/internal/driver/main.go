@@ -24,9 +24,13 @@ func (m milliseconds) duration() time.Duration { return time.Duration(m) * time.
 type command struct {
 	Op, Lock, Key, Value string
 	Session, Worker      string
-	Token                uint64
+	Token, Seed          uint64
 	Rounds               int
-	Shared               bool
+	Shared, Forever      bool
+	Also, Prefixes       []string
+	Release              string
+	Cache, Reject        string
+	HealthFile           string       `json:"health_file"`
 	KeepSessions         bool         `json:"keep_sessions"`
 	IfRevision           *uint64      `json:"if_revision"`
 	TTL                  milliseconds `json:"ttl_ms"`
@@ -42,16 +46,11 @@ type command struct {
 type driver struct {
 	client   *holdfast.Client
 	sessions map[string]*holdfast.Session
-	locks    map[string]*holdfast.Lock
+	locks    map[string]handle
+	live     *holdfast.LiveConfig
 	next     func() (holdfast.Event, error, bool)
 	stop     func()
 }
-
-// The driver also builds with the client of version 0.2, which lacks these methods.
-type (
-	downgrader    interface{ Downgrade(context.Context) error }
-	sessionKeeper interface{ CloseKeepingSessions() }
-)
 
 func reason(lost context.Context) string {
 	switch context.Cause(lost) {
@@ -79,7 +78,7 @@ func main() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	d := driver{client: client, sessions: map[string]*holdfast.Session{}, locks: map[string]*holdfast.Lock{}, stop: func() {}}
+	d := driver{client: client, sessions: map[string]*holdfast.Session{}, locks: map[string]handle{}, stop: func() {}}
 	for input := json.NewDecoder(os.Stdin); input.More(); {
 		var c command
 		if err := input.Decode(&c); err != nil {
@@ -95,27 +94,13 @@ func main() {
 	}
 }
 
-func (d *driver) lockOptions(c command) []holdfast.LockOption {
-	options := []holdfast.LockOption{
-		holdfast.TTL(c.TTL.duration()),
-		holdfast.InSession(d.sessions[c.Session]),
-		holdfast.Wait(c.Wait.duration()),
-		holdfast.MinHold(c.MinHold.duration()),
-		holdfast.MaxHold(c.MaxHold.duration()),
-	}
-	if c.Shared {
-		options = append(options, holdfast.Shared())
-	}
-	return options
-}
-
 func (d *driver) lock(ctx context.Context, c command) (object, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	if c.Cancel > 0 {
 		defer time.AfterFunc(c.Cancel.duration(), cancel).Stop()
 	}
-	lock, err := d.client.Lock(ctx, c.Lock, d.lockOptions(c)...)
+	lock, token, err := d.claim(c).acquire(ctx)
 	if ctx.Err() != nil && errors.Is(err, context.Canceled) {
 		return object{"cancelled": true}, nil
 	}
@@ -123,7 +108,7 @@ func (d *driver) lock(ctx context.Context, c command) (object, error) {
 		return nil, err
 	}
 	d.locks[c.Lock] = lock
-	return object{"token": lock.Token()}, nil
+	return object{"token": token}, nil
 }
 
 func (d *driver) execute(ctx context.Context, c command) (object, error) {
@@ -157,24 +142,26 @@ func (d *driver) execute(ctx context.Context, c command) (object, error) {
 		slices.Sort(names)
 		return object{"locks": names}, nil
 	case "downgrade":
-		if lock, ok := any(lock).(downgrader); ok {
+		if lock, ok := lock.(*holdfast.Lock); ok {
 			return object{}, lock.Downgrade(ctx)
 		}
 		return nil, errors.ErrUnsupported
 	case "work":
-		go worker(c).run(ctx, d.client, d.lockOptions(c))
+		go worker(c).run(ctx, d.claim(c))
 		return object{}, nil
 	case "nest":
-		return object{}, d.client.WithLock(ctx, c.Lock, func(ctx context.Context, _ *holdfast.Lock) error {
-			return d.client.WithLock(ctx, c.Lock, func(context.Context, *holdfast.Lock) error { return nil }, d.lockOptions(c)...)
-		}, d.lockOptions(c)...)
+		claim := d.claim(c)
+		return object{}, claim.inBlock(ctx, func(ctx context.Context, _ uint64) error {
+			return claim.inBlock(ctx, func(context.Context, uint64) error { return nil })
+		})
+	case "interrupt":
+		interrupted, err := interrupt(ctx, d.claim(c), c.Rounds, c.Seed)
+		return object{"interrupted": interrupted}, err
 	case "close":
-		if !c.KeepSessions {
-			d.client.Close()
-		} else if client, ok := any(d.client).(sessionKeeper); ok {
-			client.CloseKeepingSessions()
+		if c.KeepSessions {
+			d.client.CloseKeepingSessions()
 		} else {
-			return nil, errors.ErrUnsupported
+			d.client.Close()
 		}
 		return object{}, nil
 	case "held":
@@ -216,6 +203,13 @@ func (d *driver) execute(ctx context.Context, c command) (object, error) {
 			values = append(values, string(change.Value))
 		}
 		return object{"values": values}, err
+	case "live":
+		return object{}, d.startLive(ctx, c)
+	case "config":
+		return object{"config": tree(d.live.Current())}, nil
+	case "end_live":
+		d.live.Close()
+		return object{}, nil
 	}
 	return nil, errors.New("unknown op " + c.Op)
 }

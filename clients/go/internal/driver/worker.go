@@ -8,8 +8,6 @@ import (
 	"os"
 	"sync"
 	"time"
-
-	holdfast "holdfast.dev/client"
 )
 
 const stepInterval = 20 * time.Millisecond
@@ -21,14 +19,14 @@ var openJournal = sync.OnceValues(func() (*os.File, error) {
 // worker runs the blocks of a work command.
 type worker command
 
-func (w worker) run(ctx context.Context, client *holdfast.Client, options []holdfast.LockOption) {
+func (w worker) run(ctx context.Context, claim claim) {
 	defer w.record("done", 0, nil)
 	for range w.Rounds {
 		entered := false
-		err := client.WithLock(ctx, w.Lock, func(ctx context.Context, lock *holdfast.Lock) error {
+		err := claim.inBlock(ctx, func(ctx context.Context, token uint64) error {
 			entered = true
-			return w.block(ctx, lock.Token())
-		}, options...)
+			return w.block(ctx, token)
+		})
 		if !entered {
 			w.record("error", 0, describe(err))
 		}
