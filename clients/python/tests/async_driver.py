@@ -6,7 +6,7 @@ import sys
 import time
 from contextlib import suppress
 
-from driving import Command, Driver, describe, in_child
+from driving import SHORT_WORK, Command, Driver, describe, in_child, tree
 
 import holdfast
 
@@ -52,6 +52,27 @@ async def work(command):
         command.record("done")
 
 
+async def short_block(command):
+    """Returns the time that it took."""
+    started_at = time.monotonic()
+    async with driver.claim(command):
+        await asyncio.sleep(SHORT_WORK)
+    return time.monotonic() - started_at
+
+
+async def interrupt(command):
+    usual = sorted([await short_block(command.on_lock(number)) for number in range(5)])[2]
+    interrupted = 0
+    for claim, delay in command.interruptions(usual):
+        task = asyncio.create_task(short_block(claim))
+        asyncio.get_running_loop().call_later(delay, task.cancel)
+        try:
+            await task
+        except (asyncio.CancelledError, holdfast.LockHeldError):
+            interrupted += 1
+    return {"interrupted": interrupted}
+
+
 async def after_fork(command):
     inherited = driver.locks[command.lock]
     result = {"held": inherited.held, "in_session": ""}
@@ -91,6 +112,8 @@ async def execute(command):
         case "nest":
             async with driver.claim(command), driver.claim(command):
                 pass
+        case "interrupt":
+            return await interrupt(command)
         case "close":
             await driver.close(command)
         case "fork":
@@ -109,6 +132,12 @@ async def execute(command):
             driver.watch = driver.client.watch(command.key)
         case "next":
             return {"values": [change.item.text for change in (await anext(driver.watch)).changes]}
+        case "live":
+            driver.live = await driver.start_live(command)
+        case "config":
+            return {"config": tree(driver.live.current)}
+        case "end_live":
+            await driver.live.close()
         case _:
             raise ValueError(f"unknown op {command.op!r}")
     return {}

@@ -6,7 +6,7 @@ import sys
 import threading
 import time
 
-from driving import Command, Driver, describe, in_child
+from driving import SHORT_WORK, Command, Driver, describe, in_child, tree
 
 import holdfast
 
@@ -55,6 +55,29 @@ def work(command):
         command.record("done")
 
 
+def short_block(command):
+    """Returns the time that it took."""
+    started_at = time.monotonic()
+    with driver.claim(command):
+        time.sleep(SHORT_WORK)
+    return time.monotonic() - started_at
+
+
+def interrupt(command):
+    usual = sorted(short_block(command.on_lock(number)) for number in range(5))[2]
+    interrupted = 0
+    for claim, delay in command.interruptions(usual):
+        try:
+            try:
+                signal.setitimer(signal.ITIMER_REAL, delay)
+                short_block(claim)
+            finally:
+                signal.setitimer(signal.ITIMER_REAL, 0)
+        except (KeyboardInterrupt, holdfast.LockHeldError):
+            interrupted += 1
+    return {"interrupted": interrupted}
+
+
 def after_fork(command):
     inherited = driver.locks[command.lock]
     result = {"held": inherited.held, "in_session": ""}
@@ -93,6 +116,8 @@ def execute(command):
         case "nest":
             with driver.claim(command), driver.claim(command):
                 pass
+        case "interrupt":
+            return interrupt(command)
         case "close":
             driver.close(command)
         case "fork":
@@ -111,6 +136,12 @@ def execute(command):
             driver.watch = driver.client.watch(command.key)
         case "next":
             return {"values": [change.item.text for change in next(driver.watch).changes]}
+        case "live":
+            driver.live = driver.start_live(command)
+        case "config":
+            return {"config": tree(driver.live.current)}
+        case "end_live":
+            driver.live.close()
         case _:
             raise ValueError(f"unknown op {command.op!r}")
     return {}

@@ -1,14 +1,19 @@
 """The parts of clients/DRIVER.md that are the same for the blocking and the async driver."""
 
 import json
+import math
 import os
+import random
 import time
 import traceback
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+from pathlib import Path
 
 import holdfast
 
 STEP = 0.02
+SHORT_WORK = 0.001
+"""The time that a block of the command `interrupt` works."""
 
 
 @dataclass
@@ -16,7 +21,9 @@ class Command:
     op: str
     lock: str | None = None
     session: str | None = None
+    also: list[str] | None = None
     shared: bool = False
+    forever: bool = False
     ttl_ms: int = 0
     wait_ms: int = 0
     min_hold_ms: int = 0
@@ -32,6 +39,12 @@ class Command:
     value: str = ""
     token: int = 0
     if_revision: int | None = None
+    seed: int = 0
+    prefixes: list[str] | None = None
+    release: str | None = None
+    cache: str | None = None
+    reject: str | None = None
+    health_file: str | None = None
 
     @property
     def guard(self):
@@ -44,6 +57,15 @@ class Command:
         journal = os.open(os.environ["DRIVER_JOURNAL"], os.O_WRONLY | os.O_APPEND | os.O_CREAT, 0o644)
         os.write(journal, json.dumps(entry).encode() + b"\n")
         os.close(journal)
+
+    def on_lock(self, suffix):
+        return replace(self, lock=f"{self.lock}/{suffix}")
+
+    def interruptions(self, usual):
+        """Yields the command of each round, and the delay of its interruption. `usual` is the time of a round."""
+        moments = random.Random(self.seed)
+        for number in range(self.rounds):
+            yield self.on_lock(number % 10), moments.uniform(1e-6, 1.2 * usual)
 
     def steps(self, lock):
         """Yields the pauses between the steps of a block. Raises LockLostError if a check fails."""
@@ -58,26 +80,46 @@ class Command:
 
 
 class Driver:
-    """With an AsyncClient, `put`, `txn` and `close` return awaitables."""
+    """With an AsyncClient, `put`, `txn`, `start_live` and `close` return awaitables."""
 
     def __init__(self, client):
         self.client = client
         self.sessions = {}
         self.locks = {}
         self.watch = None
+        self.live = None
 
     def session(self, command):
         return self.client.session(command.ttl_ms / 1000, lock_delay=command.lock_delay_ms / 1000)
 
     def claim(self, command):
-        options = {"shared": command.shared, "wait": command.wait_ms / 1000, "min_hold": command.min_hold_ms / 1000}
+        options = {"wait": math.inf if command.forever else command.wait_ms / 1000}
+        if command.min_hold_ms:
+            options["min_hold"] = command.min_hold_ms / 1000
         if command.session:
             options["session"] = self.sessions[command.session]
         elif command.ttl_ms:
             options["ttl"] = command.ttl_ms / 1000
         if command.max_hold_ms:
             options["max_hold"] = command.max_hold_ms / 1000
-        return self.client.lock(command.lock, **options)
+        if not command.also:
+            return self.client.lock(command.lock, shared=command.shared, **options)
+        names = [command.lock, *command.also]
+        if command.shared:
+            return self.client.lock_set([], shared=names, **options)
+        return self.client.lock_set(names, **options)
+
+    def start_live(self, command):
+        def judge(config):
+            if command.reject and command.reject in json.dumps(tree(config)):
+                raise ValueError(f"the config contains {command.reject}")
+
+        options = {"released": command.release is not None, "on_change": judge}
+        if command.cache:
+            options["cache"] = command.cache
+        if command.health_file:
+            options["health"] = Path(command.health_file).exists
+        return self.client.config(*command.prefixes or [command.release], **options)
 
     def holding(self):
         return {"locks": sorted(name for name, lock in self.locks.items() if lock.held)}
@@ -98,6 +140,19 @@ class Driver:
     def close(self, command):
         # Version 0.2 lacks the option.
         return self.client.close(keep_sessions=True) if command.keep_sessions else self.client.close()
+
+
+def tree(config):
+    """Returns a snapshot, which is flat, as nested maps."""
+    root = {}
+    for name in config:
+        *parents, leaf = name.split("/")
+        branch = root
+        for parent in parents:
+            branch = branch.setdefault(parent, {})
+        is_json = "json" in config.item(name).content_type or config[name] == "{}"
+        branch[leaf] = json.loads(config[name]) if is_json else config[name]
+    return root
 
 
 def describe(error):
