@@ -3,16 +3,11 @@ package holdfast
 import (
 	"context"
 	"errors"
-	"maps"
 	"net/http"
-	"sync/atomic"
 	"time"
 )
 
-const (
-	waitMax        = time.Hour // the server's limit for one request
-	cleanUpTimeout = 5 * time.Second
-)
+const cleanUpTimeout = 5 * time.Second
 
 // acquisition is a request for a lock, a lock set or the leadership of an election.
 type acquisition struct {
@@ -28,10 +23,9 @@ type acquisition struct {
 
 // claimView is the state of a claim or lock set.
 type claimView struct {
-	State    string `json:"state"`
-	Token    uint64 `json:"fencing_token"`
-	Position int    `json:"position"`
-	Locks    []struct {
+	State string `json:"state"`
+	Token uint64 `json:"fencing_token"`
+	Locks []struct {
 		Name  string `json:"name"`
 		Token uint64 `json:"fencing_token"`
 	} `json:"locks"`
@@ -41,8 +35,8 @@ func (a acquisition) run(ctx context.Context) (*claim, error) {
 	if a.session != nil && a.ttl != 0 {
 		return nil, invalid("TTL and InSession exclude each other")
 	}
-	if a.wait < 0 || a.wait > waitMax {
-		return nil, invalid("a wait must be between 0 and %v; without Wait, only the context limits it", waitMax)
+	if a.wait < 0 {
+		return nil, invalid("a wait is negative; without Wait, only the context limits it")
 	}
 	if err := (&request{path: a.path(a.parent...)}).validate(); err != nil {
 		return nil, err
@@ -51,47 +45,74 @@ func (a acquisition) run(ctx context.Context) (*claim, error) {
 		return nil, invalid("a hold time is negative, or MinHold is not for a single lock")
 	}
 	a.waitEnd = time.Now().Add(a.wait)
-	for {
-		c, err := a.newClaim(ctx)
-		if err != nil {
-			return nil, err
+	for ends := 0; ; ends++ {
+		isLast := !a.hasTime()
+		c, hasEnded, err := a.queueOnce(ctx)
+		if !hasEnded || isLast {
+			return c, err
 		}
-		if err = a.hold(ctx, c); err == nil {
-			close(c.settled)
-			return c, nil
-		}
-		withdrawal := c.end(min(cleanUpTimeout, a.timeout))
-		close(c.settled)
-		if withdrawal != nil {
-			a.warn("cannot withdraw the claim", "path", c.path, "error", withdrawal)
-		} else if stopped := a.stopped(ctx); stopped != nil {
+		// A waiter holds nothing, so it can queue again.
+		a.pause(ctx, ends)
+		if stopped := a.stopped(ctx); stopped != nil {
 			return nil, &Error{Applied: AppliedNo, cause: stopped}
-		}
-		// A waiter holds nothing, so it can queue again if its session did not survive an outage.
-		if !c.ownsSession || context.Cause(c.session.Context()) != ErrLeaseExpired || !a.hasTime() {
-			return nil, err
 		}
 	}
 }
 
-func (a acquisition) hasTime() bool { return !a.limited || time.Until(a.waitEnd) > 0 }
+// queueOnce acquires with new ids. After an error, hasEnded reports whether other ids may succeed.
+func (a acquisition) queueOnce(ctx context.Context) (held *claim, hasEnded bool, err error) {
+	c, err := a.newClaim(ctx)
+	if err != nil {
+		return nil, isSessionGone(err), err
+	}
+	// This is deferred so that a panic in the program's logger or context leaves no claim behind either.
+	defer func() {
+		defer close(c.settled)
+		if held != nil {
+			return
+		}
+		if withdrawal := c.end(min(cleanUpTimeout, a.timeout)); withdrawal != nil {
+			a.warn("cannot withdraw the claim", "path", c.path, "error", withdrawal)
+		} else if stopped := a.stopped(ctx); stopped != nil {
+			err = &Error{Applied: AppliedNo, cause: stopped}
+		}
+	}()
+	if err := a.hold(ctx, c); err != nil {
+		return nil, a.stopped(ctx) == nil && c.hasEnded(err), err
+	}
+	return c, false, nil
+}
+
+// hasEnded reports whether err is the end of the claim, or of a session that the client has created for it.
+func (c *claim) hasEnded(err error) bool {
+	if c.session.ctx.Err() != nil || isSessionGone(err) {
+		return c.ownsSession && context.Cause(c.session.ctx) != ErrClosed
+	}
+	return errors.Is(err, Code("claim-ended")) || errors.Is(err, ErrRevoked)
+}
 
 // newClaim puts a claim at the end of its session's queue, without sending it.
-func (a acquisition) newClaim(ctx context.Context) (c *claim, err error) {
-	c = &claim{client: a.Client, id: randomID(), ownsSession: a.session == nil, untrack: func(error) {}, ended: make(chan struct{})}
+func (a acquisition) newClaim(ctx context.Context) (*claim, error) {
+	c := &claim{client: a.Client, id: randomID(), ownsSession: a.session == nil, untrack: func(error) {}, ended: make(chan struct{})}
 	c.path = a.path(a.parent...) + "/" + c.id
-	if c.ownsSession {
-		if a.session, err = a.NewSession(ctx, SessionOptions{TTL: a.ttl}); err != nil {
-			return nil, err
-		}
-	}
 	c.want = &want{
 		lockOptions: a.lockOptions,
 		locks:       a.locks,
-		goroutine:   goroutineID(),
-		cancelledBy: cancellers(ctx),
+		goroutine:   a.currentGoroutine(),
+		cancelledBy: a.cancellers(ctx),
 		settled:     make(chan struct{}),
 		wake:        make(chan struct{}, 1),
+	}
+	if c.ownsSession {
+		// A claim with ttl_ms would save this request. But the program can put other locks into the claim's session, and
+		// a forced release of that claim would then free them all before their holders know.
+		err := a.outlastOutage(ctx, func() (err error) {
+			c.session, err = a.newSession(ctx, SessionOptions{TTL: a.ttl}, false)
+			return err
+		})
+		if err != nil {
+			return nil, err
+		}
 	}
 	c.session.claims.Store(c, nil)
 	a.wants.update(func() { a.wants.all = append(a.wants.all, c.want) })
@@ -123,17 +144,22 @@ func (a acquisition) hold(caller context.Context, c *claim) error {
 	c.track(caller)
 	if separateHold {
 		body := encode(map[string]any{"min_hold_ms": milliseconds(c.minHold)})
-		r := request{method: http.MethodPost, path: c.path + "/hold", header: jsonHeader(), body: body, hedge: a.hedgeAfter(overdueAfter)}
-		if _, err := a.call(ctx, r); err != nil {
+		r := request{method: http.MethodPost, path: c.path + "/hold", header: jsonHeader(), body: body, hedge: overdueAfter}
+		err := a.outlastOutage(ctx, func() error {
+			_, err := a.call(ctx, r)
+			return err
+		})
+		if err != nil {
 			return err
 		}
 	}
-	// A response that took long may describe a grant that has been revoked since.
-	if a.now()-startedAt > hedgeDelay {
-		if err := c.session.renew(ctx, false); err != nil {
+	// A response that took long may describe a grant that has been revoked since, and a lease must not start half over.
+	if now := a.now(); now-startedAt > hedgeDelay || c.ownsSession && now-c.session.lease.renewedAt() > c.session.ttl/3 {
+		if err := a.outlastOutage(ctx, func() error { return c.session.renew(ctx, false) }); err != nil {
 			return err
 		}
 	}
+	c.session.lease.start()
 	// Close cancels first and then looks for claims in use, so in this order one of the two sees the other.
 	c.inUse.Store(true)
 	if c.ctx.Err() != nil {
@@ -141,6 +167,9 @@ func (a acquisition) hold(caller context.Context, c *claim) error {
 	}
 	c.grantedAt = a.now()
 	c.ctx.check = c.checkTime
+	if c.scoped {
+		c.work = c.newWorkContext(caller)
+	}
 	go c.supervise()
 	return nil
 }
@@ -152,8 +181,9 @@ func (c *claim) track(caller context.Context) {
 		c.entries[i].Claim = c.id
 		c.entries[i].State = "held"
 	}
-	c.ctx, c.untrack = c.session.lease.track(context.WithValue(caller, c.want, true), c.entries)
-	c.client.wants.update(func() { c.held = c.ctx.Context.Done() })
+	c.ctx, c.untrack = c.session.lease.track(caller, c.entries)
+	c.ctx.Context = c.mark(c.ctx.Context, nil)
+	c.client.wants.update(func() { c.held = true })
 }
 
 // awaitGrant requests the claim until it is held.
@@ -166,6 +196,7 @@ func (a acquisition) awaitGrant(ctx context.Context, c *claim) error {
 		a.limited = true
 	}
 	for {
+		mayStayQueued := a.hasTime()
 		reply, err := a.callInTurn(ctx, c)
 		if refusal != nil && errors.Is(err, ErrLockHeld) {
 			return refusal
@@ -180,7 +211,7 @@ func (a acquisition) awaitGrant(ctx context.Context, c *claim) error {
 		if c.entries = a.entries(view); view.State == "held" && c.entries != nil {
 			return nil
 		}
-		if view.State != "queued" || a.limited {
+		if view.State != "queued" || !mayStayQueued {
 			return reply.malformed("the claim is not held as requested")
 		}
 	}
@@ -209,15 +240,17 @@ func (a acquisition) callInTurn(ctx context.Context, c *claim) (*response, error
 	for {
 		changed := c.wake
 		patient := a.waits() && a.hasTime()
-		if ahead := a.wants.ahead(c.want, patient); ahead != nil {
+		// A claim that may be queued on the server has had its turn, and only a request shows its grant.
+		if ahead := a.wants.ahead(c.want, patient); ahead != nil && !c.mayExist {
 			changed = ahead.settled
 		} else {
+			var reply *response
+			err := a.outlastOutage(ctx, func() (err error) {
+				reply, err = a.put(ctx, c)
+				return err
+			})
 			var e *Error
-			reply, err := a.call(ctx, a.request(c))
-			failed := errors.As(err, &e)
-			// Only a definite rejection leaves no claim behind that could still be granted.
-			c.mayExist = c.mayExist || a.waits() || !failed || e.Applied != AppliedNo
-			if !failed || e.Code != ErrWouldDeadlock || a.wants.isInCycle(c.want, e.problem) {
+			if !errors.As(err, &e) || e.Code != ErrWouldDeadlock || a.wants.isInCycle(c.want, e.problem) {
 				return reply, err
 			}
 		}
@@ -225,7 +258,7 @@ func (a acquisition) callInTurn(ctx context.Context, c *claim) (*response, error
 			return nil, refused(ErrLockHeld, http.StatusConflict, "another user of the session waits for the lock")
 		}
 		if !patient {
-			return nil, refused(ErrWaitTimeout, http.StatusRequestTimeout, "the lock was not acquired in time")
+			return nil, waitTimeout()
 		}
 		// A cycle can also form or dissolve in other processes.
 		pause := time.Second
@@ -237,53 +270,6 @@ func (a acquisition) callInTurn(ctx context.Context, c *claim) (*response, error
 		case <-time.After(pause):
 		case <-ctx.Done():
 			return nil, &Error{Applied: AppliedNo, cause: a.stopped(ctx)}
-		}
-	}
-}
-
-func (a acquisition) request(c *claim) request {
-	if !a.limited {
-		a.wait, a.waitEnd = waitMax, time.Now().Add(waitMax)
-	}
-	body := func() ([]byte, time.Duration) {
-		// A wait that shrank to zero would fail as lock-held instead of wait-timeout.
-		wait := min(a.wait, max(time.Until(a.waitEnd), time.Millisecond))
-		fields := map[string]any{"session": c.session.id, "wait_ms": milliseconds(wait), "keep_waiting": !a.limited}
-		if a.label != "" {
-			fields["label"] = a.label
-		}
-		if a.minHold > 0 {
-			fields["min_hold_ms"] = milliseconds(a.minHold)
-		}
-		maps.Copy(fields, a.fields)
-		return encode(fields), wait
-	}
-	_, wait := body()
-	var hedges atomic.Int64
-	return request{
-		method: http.MethodPut, path: c.path, header: jsonHeader(), waitingBody: body, timeout: a.timeout + wait,
-		hedge: func(ctx context.Context, _ int) int {
-			a.awaitOverdue(ctx, c.path)
-			// The read has just succeeded there. Every second hedge moves on, because a node may only serve reads.
-			if hedges.Add(1)%2 == 0 {
-				return a.next(int(a.current.Load()))
-			}
-			return int(a.current.Load())
-		},
-	}
-}
-
-// awaitOverdue returns when the cluster has no reason to withhold its response. A node that holds a waiting
-// request is as silent as a frozen one, and only reading the claim tells them apart.
-func (a acquisition) awaitOverdue(ctx context.Context, path string) {
-	var view claimView
-	for sleep(ctx, overdueAfter*time.Duration(1+max(view.Position, 0)/100)) {
-		reply, err := a.call(ctx, request{method: http.MethodGet, path: path, hedge: a.hedgeAfter(hedgeDelay)})
-		if errors.Is(err, Code("claim-not-found")) {
-			return
-		}
-		if err == nil && reply.decode(&view) == nil && (view.State != "queued" || time.Since(a.waitEnd) > overdueAfter) {
-			return
 		}
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"net/http/httptrace"
 	"strings"
@@ -29,6 +30,8 @@ type response struct {
 	stream io.Reader // in place of body, for an event stream
 	hangUp context.CancelFunc
 }
+
+func (r *response) clusterID() string { return r.header.Get("Cluster-Id") }
 
 func (r *response) decode(into any) error {
 	if err := json.Unmarshal(r.body, into); err != nil {
@@ -53,13 +56,13 @@ type outcome struct {
 	retryAfter time.Duration
 }
 
-// attempt sends a request to one endpoint.
-func (t *transport) attempt(ctx context.Context, r *request, endpoint int) outcome {
-	body, wait := r.body, time.Duration(0)
+// attempt sends a request to one endpoint. It sets arriving whenever a part of a node's response arrives.
+func (t *transport) attempt(ctx context.Context, r *request, endpoint int, arriving *atomic.Bool) outcome {
+	body, wait := r.body, r.restOfWait()
 	if r.waitingBody != nil {
-		body, wait = r.waitingBody()
+		body = r.waitingBody(wait)
 	}
-	base := t.endpoints[endpoint]
+	base := t.endpoints[endpoint].url
 	ctx, stop := context.WithTimeout(ctx, r.attemptTimeout+wait)
 	defer stop()
 	// An event stream outlives its attempt, so the connection has a context of its own.
@@ -78,7 +81,7 @@ func (t *transport) attempt(ctx context.Context, r *request, endpoint int) outco
 	for name, value := range r.header {
 		wire.Header.Set(name, value)
 	}
-	if strings.Contains(r.path, "%2F") {
+	if strings.Contains(r.path, "%") {
 		wire.Header.Set("Holdfast-Path", r.path) // in case a proxy decodes the path
 	}
 	if token := t.token(base); token != "" {
@@ -89,18 +92,23 @@ func (t *transport) attempt(ctx context.Context, r *request, endpoint int) outco
 	if r.method == http.MethodGet {
 		result.applied = AppliedNo
 	}
-	reply, err := t.pool.RoundTrip(wire)
+	reply, err := t.endpoints[endpoint].pool.RoundTrip(wire)
 	if err == nil {
 		result.status, result.header = reply.StatusCode, reply.Header
-		if r.stream && result.status == http.StatusOK && detach() {
+		isStream := r.stream && result.status == http.StatusOK && result.clusterID() != ""
+		if isStream && detach() {
 			result.stream, result.hangUp = reply.Body, hangUp
 			return outcome{response: result}
 		}
-		result.body, err = readAtMost(reply.Body, responseBytesMax)
-		reply.Body.Close()
-		if r.stream && result.status == http.StatusOK {
+		switch {
+		case isStream:
 			err = ctx.Err() // the stream arrived too late to be kept
+		case result.clusterID() != "":
+			result.body, err = readAtMost(progressReader{reply.Body, arriving}, responseBytesMax)
+		case result.status >= 400: // a node that has no cluster yet is known by its problem document
+			result.body, err = readAtMost(reply.Body, responseBytesMax)
 		}
+		reply.Body.Close()
 	}
 	if err != nil {
 		if ctx.Err() != nil {
@@ -110,28 +118,57 @@ func (t *transport) attempt(ctx context.Context, r *request, endpoint int) outco
 			err:       &Error{cause: fmt.Errorf("%s: %w", base, err)},
 			retry:     true,
 			uncertain: connections.Load() > 0,
-			tlsFault:  errors.As(err, new(*tls.CertificateVerificationError)) || errors.As(err, new(tls.RecordHeaderError)),
+			tlsFault:  isTLSFault(err),
 		}
 	}
-	o := classify(result)
+	o := classify(result, base)
 	o.uncertain = o.uncertain || connections.Load() > 1
 	return o
 }
 
+// progressReader records that data has arrived.
+type progressReader struct {
+	io.Reader
+	arriving *atomic.Bool
+}
+
+func (r progressReader) Read(into []byte) (int, error) {
+	n, err := r.Reader.Read(into)
+	if err == nil {
+		r.arriving.Store(true)
+	}
+	return n, err
+}
+
+// isTLSFault reports whether a connection has failed because of the client's settings.
+func isTLSFault(err error) bool {
+	// Package tls has no public type for the alerts that it receives.
+	var alert *net.OpError
+	isRejected := errors.As(err, &alert) && alert.Op == "remote error" && strings.Contains(alert.Err.Error(), "certificate")
+	return isRejected || errors.As(err, new(*tls.CertificateVerificationError)) || errors.As(err, new(tls.RecordHeaderError))
+}
+
 // classify decides what a complete response means for its call.
-func classify(r *response) outcome {
-	if r.status/100 == 2 {
+func classify(r *response, endpoint string) outcome {
+	if r.status/100 == 2 && r.clusterID() != "" {
 		return outcome{response: r}
 	}
 	var p problem
-	if json.Unmarshal(r.body, &p) != nil || p.Code == "" || p.Status != r.status {
-		// A proxy can return any status for a request that it has already forwarded.
-		if r.status >= 500 {
-			return outcome{err: &Error{cause: fmt.Errorf("status %d from a proxy", r.status)}, retry: true, uncertain: true}
+	isProblem := json.Unmarshal(r.body, &p) == nil && p.Code != "" && p.Status == r.status
+	// Other servers have errors with a code and a status too.
+	isFromNode := r.clusterID() != "" || isProblem && p.Applied != ""
+	if !isFromNode || !isProblem && r.status >= 500 {
+		cause := fmt.Errorf("%s: status %d from a proxy or another server", endpoint, r.status)
+		if r.status < 500 {
+			cause = fmt.Errorf("%w: %w", ErrProtocol, cause)
 		}
+		// A proxy can return any status for a request that it has already forwarded.
+		return outcome{err: &Error{cause: cause}, retry: true, uncertain: true}
+	}
+	if !isProblem {
 		return outcome{err: failure(AppliedUnknown, ErrProtocol, "status %d without a problem document", r.status)}
 	}
-	p.clusterID, p.problem = r.header.Get("Cluster-Id"), string(r.body)
+	p.clusterID, p.problem, p.reason = r.clusterID(), string(r.body), p.Reason
 	o := outcome{err: &p.Error, retryAfter: time.Duration(min(p.RetryAfterMS, 60_000)) * time.Millisecond}
 	switch {
 	case p.Applied == AppliedYes:

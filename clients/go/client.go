@@ -9,8 +9,6 @@ import (
 	"cmp"
 	"context"
 	"log/slog"
-	"net"
-	"net/http"
 	"net/url"
 	"os"
 	"path/filepath"
@@ -24,7 +22,8 @@ import (
 // Config configures a [Client]. Only Endpoints is required.
 type Config struct {
 	// Endpoints are nodes or load balancers, each a URL or host:port. The latter means https if any TLS
-	// field is set. Behind a reverse proxy, a URL can have a path.
+	// field is set. Behind a reverse proxy, a URL can have a path. An https endpoint that does not respond
+	// directly is also tried through HTTPS_PROXY, unless NO_PROXY lists it.
 	Endpoints []string
 	// Namespace scopes locks, elections and keys. The default is "default".
 	Namespace string
@@ -49,8 +48,8 @@ type Config struct {
 	//
 	// Deprecated: All requests go to the endpoints.
 	EndpointsOnly bool
-	// Logger, if set, receives failed attempts and skipped watch events. The warning about a wait that
-	// looks nested goes to [slog.Default] otherwise.
+	// Logger, if set, receives warnings, and failed attempts at the level Info. The warnings about a wait that
+	// looks nested, or that meets an outage, go to [slog.Default] otherwise.
 	Logger *slog.Logger
 
 	pod podVolume
@@ -77,30 +76,24 @@ func New(config Config) (*Client, error) {
 		now:            leaseClock,
 	}
 	t.renewer = &renewer{transport: t, sessions: map[*Session]*renewal{}}
+	var urls []string
 	for _, text := range config.Endpoints {
 		endpoint, err := parseEndpoint(text, config.CAFile+config.CertFile+config.ServerName != "")
 		if err != nil {
 			return nil, err
 		}
-		t.endpoints = append(t.endpoints, endpoint)
+		urls = append(urls, endpoint)
 	}
 	var err error
 	if t.token, err = newTokenSource(config); err != nil {
 		return nil, err
 	}
-	dialer := &net.Dialer{Timeout: min(t.attemptTimeout, 2*time.Second)}
-	dialTLS, err := newTLSDialer(config, dialer)
+	newTLSConfig, err := newTLSSource(config)
 	if err != nil {
 		return nil, err
 	}
 	t.rotates = config.TokenFile+config.CertFile+config.pod.tokenFile != ""
-	t.pool = &http.Transport{
-		DialContext:         dialer.DialContext,
-		DialTLSContext:      dialTLS,
-		DisableCompression:  true,
-		MaxIdleConnsPerHost: 64,
-		IdleConnTimeout:     30 * time.Second,
-	}
+	t.endpoints = newEndpoints(urls, newTLSConfig, t.attemptTimeout)
 	t.open, t.close = context.WithCancel(context.Background())
 	return &Client{t, cmp.Or(config.Namespace, "default")}, nil
 }
@@ -111,15 +104,15 @@ func (c *Client) InNamespace(namespace string) *Client { return &Client{c.transp
 
 // transport is the state that the clients of all namespaces share.
 type transport struct {
-	endpoints []string
+	endpoints []endpoint
 	current   atomic.Int64 // the index of the endpoint that calls try first
-	pool      *http.Transport
 	token     func(endpoint string) string
 	rotates   bool // whether a credential comes from a file, so that a later attempt may have a new one
 
 	attemptTimeout, timeout time.Duration
 	logger                  *slog.Logger
 	now                     func() time.Duration
+	avoidsInternals         bool // for tests, to show what public interfaces decide
 
 	open      context.Context
 	close     context.CancelFunc
@@ -143,10 +136,17 @@ var clientName = sync.OnceValue(func() string {
 	return strings.Join(strings.FieldsFunc(strings.ToValidUTF8(name[:min(len(name), 250)], ""), unicode.IsControl), "")
 })
 
-func (t *transport) warn(message string, args ...any) {
+func (t *transport) log(level slog.Level, message string, args ...any) {
 	if t.logger != nil {
-		t.logger.Warn("holdfast: "+message, args...)
+		t.logger.Log(context.Background(), level, "holdfast: "+message, args...)
 	}
+}
+
+func (t *transport) warn(message string, args ...any) { t.log(slog.LevelWarn, message, args...) }
+
+// warnAlways is for a wait, in which a program that has no logger would otherwise hang in silence.
+func (t *transport) warnAlways(message string, args ...any) {
+	cmp.Or(t.logger, slog.Default()).Warn("holdfast: "+message, args...)
 }
 
 // path returns the path of a resource in the client's namespace.
@@ -156,22 +156,4 @@ func (c *Client) path(segments ...string) string {
 		path += "/" + url.PathEscape(segment)
 	}
 	return path
-}
-
-func parseEndpoint(text string, useTLS bool) (string, error) {
-	if !strings.Contains(text, "://") {
-		if useTLS {
-			text = "https://" + text
-		} else {
-			text = "http://" + text
-		}
-	}
-	u, err := url.Parse(text)
-	if strings.Contains(text, "@") {
-		return "", invalid("an endpoint must not contain credentials")
-	}
-	if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Hostname() == "" || strings.ContainsAny(text, "?#") {
-		return "", invalid("endpoint %q: expected http://host:port, https://host:port or host:port", text)
-	}
-	return u.Scheme + "://" + strings.ToLower(u.Host) + strings.TrimRight(u.EscapedPath(), "/"), nil
 }

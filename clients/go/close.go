@@ -35,7 +35,7 @@ func (t *transport) shutDown(closeSessions func([]*Session)) {
 		for _, s := range sessions {
 			s.lease.end(ErrClosed)
 		}
-		t.pool.CloseIdleConnections()
+		t.closeIdleConnections()
 	})
 }
 
@@ -97,7 +97,7 @@ func stopSessions(cause error, sessions ...*Session) {
 
 // awaitEnd waits for a claim that ends by itself. A handle does not, nor does the work that is calling.
 func (c *claim) awaitEnd(ctx context.Context) {
-	if c.inUse.Load() && (!c.scoped || c.goroutine == goroutineID()) {
+	if c.inUse.Load() && (!c.scoped || c.goroutine.is(c.client.currentGoroutine())) {
 		return
 	}
 	select {

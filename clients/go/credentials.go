@@ -2,13 +2,11 @@ package holdfast
 
 import (
 	"cmp"
-	"context"
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/binary"
 	"fmt"
 	"io"
-	"net"
 	"os"
 	"path/filepath"
 	"strings"
@@ -43,7 +41,8 @@ func newTokenSource(config Config) (func(endpoint string) string, error) {
 	}, nil
 }
 
-func newTLSDialer(config Config, dialer *net.Dialer) (func(context.Context, string, string) (net.Conn, error), error) {
+// newTLSSource returns a function that gives the TLS settings for a new connection.
+func newTLSSource(config Config) (func() *tls.Config, error) {
 	var err error
 	roots := func() *x509.CertPool { return nil }
 	if config.CAFile != "" {
@@ -59,14 +58,13 @@ func newTLSDialer(config Config, dialer *net.Dialer) (func(context.Context, stri
 	} else if config.KeyFile != "" {
 		return nil, invalid("a key file is set without a certificate file")
 	}
-	return func(ctx context.Context, network, address string) (net.Conn, error) {
-		tlsDialer := tls.Dialer{NetDialer: dialer, Config: &tls.Config{
+	return func() *tls.Config {
+		return &tls.Config{
 			MinVersion:           tls.VersionTLS12,
 			ServerName:           config.ServerName,
 			RootCAs:              roots(),
 			GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return identity(), nil },
-		}}
-		return tlsDialer.DialContext(ctx, network, address)
+		}
 	}, nil
 }
 

@@ -32,6 +32,7 @@ func selfSigned(serial int64) string {
 // echoCredentials answers every read with the credentials that it got.
 func echoCredentials(w http.ResponseWriter, r *http.Request) {
 	written(w, r)
+	w.Header().Set("Cluster-Id", "one")
 	w.Header().Set("Connection", "close")
 	fmt.Fprint(w, r.Header.Get("Authorization"))
 	if r.TLS != nil && len(r.TLS.PeerCertificates) > 0 {

@@ -1,14 +1,9 @@
 package holdfast
 
 import (
-	"bytes"
-	"cmp"
 	"context"
 	"encoding/json"
-	"log/slog"
 	"maps"
-	"reflect"
-	"runtime"
 	"slices"
 	"sync"
 )
@@ -24,13 +19,13 @@ type wants struct {
 type want struct {
 	lockOptions
 	locks       lockModes
-	goroutine   string
-	cancelledBy []<-chan struct{} // the Done channels of the contexts that cancel the wait
-	settled     chan struct{}     // closed when it no longer waits
-	wake        chan struct{}     // receives when another claim of the session has ended
+	goroutine   goroutine
+	cancelledBy []*want       // the locks whose end is certain to cancel the wait
+	settled     chan struct{} // closed when it no longer waits
+	wake        chan struct{} // receives when another claim of the session has ended
 
-	cycle lockModes       // the locks in the last would-deadlock that the server gave it
-	held  <-chan struct{} // the Done channel of the grant, or nil
+	cycle lockModes // the locks in the last would-deadlock that the server gave it
+	held  bool
 }
 
 type lockName struct{ namespace, lock, election string }
@@ -66,7 +61,7 @@ func (ws *wants) remove(w *want) {
 
 // owns reports whether the caller of w has acquired other, or works under it.
 func (w *want) owns(other *want) bool {
-	return other.held != nil && (other.goroutine == w.goroutine || slices.Contains(w.cancelledBy, other.held))
+	return other.held && (slices.Contains(w.cancelledBy, other) || w.goroutine.is(other.goroutine))
 }
 
 // isNested reports whether w is certain to conflict with locks that are released only after its wait.
@@ -80,7 +75,7 @@ func (ws *wants) isNested(w *want) bool {
 				continue
 			}
 			// Another goroutine may release a handle, and a maximum hold ends without the work.
-			if outer.scoped && outer.maxHold == 0 || slices.Contains(w.cancelledBy, outer.held) {
+			if outer.scoped && outer.maxHold == 0 || slices.Contains(w.cancelledBy, outer) {
 				if conflict(mode, held) {
 					return true
 				}
@@ -96,16 +91,14 @@ func (t *transport) warnIfNested(ctx context.Context, w *want) {
 	var suspects []*want
 	t.wants.update(func() {
 		for _, outer := range t.wants.all {
-			if w.held == nil && outer.held != nil && (outer.locks.overlaps(w.locks) || outer.locks.overlaps(w.cycle)) {
+			if !w.held && outer.held && (outer.locks.overlaps(w.locks) || outer.locks.overlaps(w.cycle)) {
 				suspects = append(suspects, outer)
 			}
 		}
 	})
 	for _, outer := range suspects {
-		if outer.goroutine == w.goroutine || ctx.Value(outer) != nil {
-			// Without this, a program that has no logger would hang in silence.
-			logger := cmp.Or(t.logger, slog.Default())
-			logger.Warn("holdfast: this wait may be nested in the lock that it waits for", "waits_at", w.place, "acquired_at", outer.place)
+		if ctx.Value(outer) != nil || w.goroutine.is(outer.goroutine) {
+			t.warnAlways("this wait may be nested in the lock that it waits for", "waits_at", w.place, "acquired_at", outer.place)
 			return
 		}
 	}
@@ -116,7 +109,7 @@ func (ws *wants) ahead(w *want, patient bool) *want {
 	ws.mutex.Lock()
 	defer ws.mutex.Unlock()
 	for _, other := range slices.Backward(ws.all[:slices.Index(ws.all, w)]) {
-		if other.session != w.session || other.held != nil || !other.waits() {
+		if other.session != w.session || other.held || !other.waits() {
 			continue
 		}
 		competes := notBothShared
@@ -164,7 +157,7 @@ func (ws *wants) leadsTo(w, waiter *want, viaQueues bool) bool {
 	for known := 0; known < len(awaited)+len(holders); {
 		known = len(awaited) + len(holders)
 		for _, other := range ws.all {
-			if other.held == nil {
+			if !other.held {
 				if slices.ContainsFunc(holders, other.owns) || viaQueues && other.locks.overlaps(awaited) {
 					maps.Copy(awaited, other.locks)
 					maps.Copy(awaited, other.cycle)
@@ -177,25 +170,26 @@ func (ws *wants) leadsTo(w, waiter *want, viaQueues bool) bool {
 	return slices.ContainsFunc(holders, w.owns)
 }
 
-func goroutineID() string {
-	stack := make([]byte, 40)
-	id, _, _ := bytes.Cut(stack[:runtime.Stack(stack, false)], []byte("["))
-	return string(id)
+// scope describes a context that the client has given to a holder. It is a value of that context.
+type scope struct {
+	done        <-chan struct{}
+	cancelledBy []*want
 }
 
-// cancellers returns the Done channels of ctx, and of the ancestors that are certain to cancel it. Values prove
-// nothing, because they pass through WithoutCancel. Package context has no accessor for a parent, so this reads
-// the embedded field of the types that it knows, and stops at any other.
-func cancellers(ctx context.Context) []<-chan struct{} {
-	var found []<-chan struct{}
-	if work, ok := ctx.(workContext); ok {
-		found = append(cancellers(work.caller), cancellers(work.Context)...)
+type scopeKey struct{}
+
+// cancellers returns the locks whose end is certain to cancel ctx. The scope alone proves nothing, because values
+// pass through WithoutCancel.
+func (t *transport) cancellers(ctx context.Context) []*want {
+	s, ok := ctx.Value(scopeKey{}).(*scope)
+	if ok && (ctx.Done() == s.done || t.descendsFrom(ctx, s.done)) {
+		return s.cancelledBy
 	}
-	switch reflect.TypeOf(ctx).String() {
-	case "*context.cancelCtx", "*context.timerCtx", "*context.valueCtx":
-		if parent := reflect.ValueOf(ctx).Elem().FieldByName("Context"); parent.IsValid() {
-			found = cancellers(parent.Interface().(context.Context))
-		}
-	}
-	return append(found, ctx.Done())
+	return nil
+}
+
+// mark returns ctx with the values by which a later acquire recognizes the lock of w. The outer locks cancel ctx too.
+func (w *want) mark(ctx context.Context, outer []*want) context.Context {
+	s := &scope{ctx.Done(), append([]*want{w}, outer...)}
+	return context.WithValue(context.WithValue(ctx, w, true), scopeKey{}, s)
 }

@@ -143,6 +143,25 @@ func TestAWaitThatTheReleaseCancelsIsRefusedInAnyGoroutine(t *testing.T) {
 	wantError(t, err, ErrWouldDeadlock)
 }
 
+func TestPublicInterfacesDecideThePlainNestedWait(t *testing.T) {
+	ctx, client := onNode(t)
+	client.avoidsInternals = true
+	for _, options := range [][]LockOption{nil, {newSession(ctx, client)}} {
+		err := client.WithLock(ctx, "a", func(outer context.Context, lock *Lock) error {
+			wantError(t, errorOf(client.Lock(outer, "a", options...)), ErrWouldDeadlock)
+			wantError(t, errorOf(client.Lock(lock.Context(), "a", options...)), ErrWouldDeadlock)
+			return client.WithLock(context.WithValue(outer, t, 1), "b", func(inner context.Context, _ *Lock) error {
+				return errorOf(client.Lock(context.WithValue(inner, t, 2), "a", options...))
+			}, options...)
+		}, options...)
+		wantError(t, err, ErrWouldDeadlock)
+	}
+	_, finish := startWork(t, client)
+	_, err := client.Lock(ctx, "a", Wait(time.Millisecond))
+	wantText(t, errors.Is(err, ErrWouldDeadlock), "false")
+	wantError(t, finish(), nil)
+}
+
 // valuesOf is how programs detached a context before WithoutCancel existed.
 type valuesOf struct{ context.Context }
 

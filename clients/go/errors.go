@@ -77,7 +77,11 @@ type Error struct {
 
 	cause     error
 	problem   string // the whole document
+	reason    string // why a claim or session has ended
 	clusterID string
+
+	isIndefinite    bool // whether the call has ended without a definite response
+	isMisconfigured bool // whether that is because of a fault of the settings at every endpoint
 }
 
 func (e *Error) Error() string {
@@ -108,6 +112,7 @@ type problem struct {
 	Error
 	RetryAfterMS int64  `json:"retry_after_ms"`
 	Replayable   *bool  `json:"replayable"`
+	Reason       string `json:"reason"`
 	Resume       string `json:"resume"`
 }
 
@@ -122,8 +127,11 @@ func invalid(format string, args ...any) error {
 // isTransient reports whether repeating an idempotent call that failed with err may succeed.
 func isTransient(err error) bool {
 	var e *Error
-	if errors.As(err, &e) && e.Code != "" {
+	if !errors.As(err, &e) {
+		return false
+	}
+	if e.Code != "" {
 		return e.Retryable
 	}
-	return errors.Is(err, ErrUnreachable) || errors.Is(err, ErrOutcomeUnknown) && !errors.Is(err, ErrProtocol)
+	return e.isIndefinite || errors.Is(err, ErrUnreachable)
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"maps"
 	"net/http"
@@ -18,6 +19,8 @@ const (
 	// leaveTime is for a last report during a rollout, where its loss counts as a death. It outlasts an election.
 	leaveTime = 5 * time.Second
 )
+
+var errNotWithdrawn = errors.New("the rejected release is the current one")
 
 // report tells the cluster what a consumer has received and applied.
 type report struct {
@@ -114,14 +117,15 @@ func (f *follower) latest(ctx context.Context) (report, context.Context) {
 }
 
 func (f *follower) send(ctx context.Context, r report, wait time.Duration) (assigned assignment, err error) {
-	r.WaitMs = wait.Milliseconds()
-	body, _ := json.Marshal(r) // plain data, which cannot fail
-	call := request{
-		method: http.MethodPost, path: f.path("consumers"), header: jsonHeader(), body: body,
-		timeout: f.timeout + wait, attemptTimeout: f.attemptTimeout + wait,
+	call := request{method: http.MethodPost, path: f.path("consumers"), header: jsonHeader(), hedge: overdueAfter}
+	if wait > 0 {
+		call.waitEnd = time.Now().Add(wait)
 	}
-	if r.Leaving { // it has no time to wait for a frozen node
-		call.hedge = f.hedgeAfter(overdueAfter)
+	call.waitingBody = func(rest time.Duration) []byte {
+		sent := r
+		sent.WaitMs = milliseconds(rest)
+		body, _ := json.Marshal(sent) // plain data, which cannot fail
+		return body
 	}
 	reply, err := f.call(ctx, call)
 	if err == nil {
@@ -226,7 +230,7 @@ func (f *follower) deliver(received layers) {
 }
 
 func (f *follower) period() time.Duration {
-	if f.probation.Load() != nil && (f.options.Health != nil || f.options.CacheFile != "") {
+	if f.probation.Load() != nil {
 		return healthPeriod
 	}
 	return reportPeriod
@@ -253,6 +257,8 @@ func (f *follower) followReleases(ctx context.Context, prefixes []string) error 
 		case assigned.Revision == 0:
 			f.update(false, func(r *report) { r.Received, r.Failed = 0, false })
 			return fmt.Errorf("%w: no release of %q has been rolled out", ErrNoConfig, prefixes[len(prefixes)-1])
+		case r.Failed && !*assigned.Provisional:
+			replace(f.failures, errNotWithdrawn)
 		}
 	}
 	return ctx.Err()

@@ -3,7 +3,6 @@ package holdfast
 import (
 	"context"
 	"fmt"
-	"runtime"
 	"time"
 )
 
@@ -16,6 +15,7 @@ const (
 // probation has the results of the health checks for one provisional release.
 type probation struct {
 	hasPassed bool
+	checks    int // makes each error differ from the last, which starts the pause of the rollout again
 	// failures counts from the first pass on. Before it, the program may be starting, or ill for another reason.
 	failures int
 }
@@ -30,28 +30,14 @@ func (p *probation) check(ctx context.Context, health func(context.Context) erro
 	case <-ctx.Done():
 		err = ctx.Err()
 	}
+	p.checks++
 	switch {
 	case err == nil:
 		p.hasPassed = true
 		return nil
 	case !p.hasPassed:
-		return fmt.Errorf("not healthy yet: %w", err)
+		return fmt.Errorf("not healthy yet (%dx): %w", p.checks, err)
 	}
 	p.failures++
 	return fmt.Errorf("unhealthy (%dx): %w", p.failures, err)
-}
-
-// isPanicking reports whether a panic runs the caller as a deferred function. Unlike recover, it does not stop the panic.
-func isPanicking() bool {
-	callers := make([]uintptr, 32)
-	frames := runtime.CallersFrames(callers[:runtime.Callers(1, callers)])
-	for {
-		frame, more := frames.Next()
-		if frame.Function == "runtime.gopanic" {
-			return true
-		}
-		if !more {
-			return false
-		}
-	}
 }

@@ -63,7 +63,16 @@ func connect(t *testing.T, config Config) *Client {
 	return client
 }
 
+// serve starts a mock of a node.
 func serve(t *testing.T, handler http.HandlerFunc) string {
+	return serveForeign(t, func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("Cluster-Id", "one")
+		handler(w, r)
+	})
+}
+
+// serveForeign starts a server that is not a node.
+func serveForeign(t *testing.T, handler http.HandlerFunc) string {
 	server := httptest.NewServer(handler)
 	t.Cleanup(server.Close)
 	return server.URL

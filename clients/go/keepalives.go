@@ -163,7 +163,7 @@ func (r *renewer) renewQueued() {
 		// The session with the shortest TTL may be waiting for this call, so it sets the pace of the failover.
 		call := r.keepalive(s.path()+"/keepalive", s.ttl, r.shortestTTL)
 		r.mutex.Unlock()
-		if err := s.renewBy(s.lease.ctx, call); err != nil && s.lease.remaining() > 0 {
+		if err := s.renewBy(s.lease.ctx, call); err != nil && s.lease.isAtRisk() {
 			r.warn("keepalive failed", "session", s.id, "error", err)
 		}
 		r.mutex.Lock()
@@ -181,7 +181,7 @@ func (t *transport) keepalive(path string, ttl, shortestTTL time.Duration) reque
 		path:           path,
 		timeout:        ttl,
 		attemptTimeout: min(t.attemptTimeout, ttl/3),
-		hedge:          t.hedgeAfter(delay),
+		hedge:          delay,
 		pauseMax:       delay,
 		persistent:     true,
 	}

@@ -17,6 +17,9 @@ const (
 
 // lease is the time for which a session is certain to be alive. The server counts the TTL from when it
 // received a keepalive, so a lease that is counted from when that keepalive was sent ends first.
+//
+// The lease of a session that the client has created for a wait does not run until the grant. Before that, no work
+// depends on it, and the cluster keeps the session and its place in the queue through an outage of any length.
 type lease struct {
 	*transport
 	usable time.Duration
@@ -24,6 +27,7 @@ type lease struct {
 	cancel context.CancelCauseFunc
 
 	mutex     sync.Mutex
+	isRunning bool
 	expiresAt time.Duration
 	grants    map[*grant]struct{}
 	dismissed error // why it takes no more grants
@@ -63,8 +67,8 @@ func (c leaseContext) Err() error {
 	return c.Context.Err()
 }
 
-func newLease(ctx context.Context, t *transport, ttl, sentAt time.Duration) *lease {
-	l := &lease{transport: t, usable: ttl - ttl/100 - leaseMargin, grants: map[*grant]struct{}{}}
+func newLease(ctx context.Context, t *transport, ttl, sentAt time.Duration, isRunning bool) *lease {
+	l := &lease{transport: t, usable: ttl - ttl/100 - leaseMargin, isRunning: isRunning, grants: map[*grant]struct{}{}}
 	l.expiresAt = sentAt + l.usable
 	l.ctx, l.cancel = l.newContext(ctx)
 	go func() {
@@ -80,11 +84,25 @@ func (l *lease) newContext(values context.Context) (leaseContext, context.Cancel
 	return leaseContext{ctx, func() { l.remaining() }}, cancel
 }
 
+// start makes the lease run, from the last renewal.
+func (l *lease) start() {
+	l.mutex.Lock()
+	defer l.mutex.Unlock()
+	l.isRunning = true
+}
+
 // remaining returns the time left, and ends the lease if there is none. Zero is final.
 func (l *lease) remaining() time.Duration {
 	l.mutex.Lock()
 	defer l.mutex.Unlock()
 	return l.remainingLocked()
+}
+
+// isAtRisk reports whether the lease is running, so that a failed keepalive can end it.
+func (l *lease) isAtRisk() bool {
+	l.mutex.Lock()
+	defer l.mutex.Unlock()
+	return l.isRunning && l.remainingLocked() > 0
 }
 
 // renewedAt returns the send time of the request that renewed it last.
@@ -95,7 +113,10 @@ func (l *lease) renewedAt() time.Duration {
 }
 
 func (l *lease) remainingLocked() time.Duration {
-	left := l.expiresAt - l.now()
+	left := l.usable
+	if l.isRunning {
+		left = l.expiresAt - l.now()
+	}
 	if left <= 0 {
 		l.endLocked(ErrLeaseExpired)
 	} else if l.open.Err() != nil {

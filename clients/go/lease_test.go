@@ -29,7 +29,6 @@ func newLeaseServer(t *testing.T) *leaseServer {
 	s.answer(s.listing("held", 7))
 	s.Client = mockClient(t, func(w http.ResponseWriter, r *http.Request) {
 		io.Copy(io.Discard, r.Body)
-		w.Header().Set("Cluster-Id", "one")
 		isClaim := strings.Contains(r.URL.Path, "/claims/")
 		switch {
 		case isClaim && s.onClaim != nil && s.onClaim(w, r):
@@ -164,7 +163,7 @@ func TestASlowGrantIsConfirmedBeforeItIsUsed(t *testing.T) {
 	s := newLeaseServer(t)
 	s.onClaim = func(http.ResponseWriter, *http.Request) bool { s.advance(time.Second); return false }
 	s.answer(body(`{"ttl_ms":15000}`))
-	wantError(t, errorOf(s.Lock(testContext(t), "a")), ErrRevoked)
+	wantError(t, errorOf(s.Lock(testContext(t), "a", Wait(0))), ErrRevoked)
 	wantText(t, len(s.deleted), "1")
 }
 
@@ -179,26 +178,25 @@ func TestAWaitOnAFrozenNodeIsRepeated(t *testing.T) {
 		}
 		return isFirst
 	}
-	lock := must(s.Lock(testContext(t), "a"))
+	lock := must(s.Lock(testContext(t), "a", TTL(time.Second)))
 	wantText(t, first.Load(), lock.ID())
 }
 
-func TestAWaiterQueuesAgainAfterItsLeaseExpired(t *testing.T) {
+func TestTheLeaseOfAWaiterStartsAtTheKeepaliveAfterItsGrant(t *testing.T) {
 	t.Parallel()
 	s := newLeaseServer(t)
-	var claims atomic.Int32
-	s.onClaim = func(w http.ResponseWriter, r *http.Request) bool {
-		isFirst := claims.Add(1) == 1
-		if isFirst {
-			s.advance(usableTTL)
-		}
+	s.onClaim = func(_ http.ResponseWriter, r *http.Request) bool {
+		s.claim.Store(path.Base(r.URL.Path))
+		s.clock.CompareAndSwap(0, int64(time.Hour))
 		return false
 	}
 	lock := must(s.Lock(testContext(t), "a"))
-	check(lock.Context().Err())
-	if len(s.deleted) != 1 || <-s.deleted == lock.Session().ID() {
-		t.Fatal("the expired session was not replaced")
-	}
+	wantText(t, len(s.deleted), "0")
+	s.answer(freeze)
+	s.advance(usableTTL - 1)
+	wantError(t, lock.Context().Err(), nil)
+	s.advance(1)
+	wantError(t, lock.Context().Err(), context.Canceled)
 }
 
 func TestAFailedReleaseInASharedSessionIsRepeated(t *testing.T) {

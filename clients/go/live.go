@@ -18,6 +18,8 @@ const cacheDelay = 2 * time.Second
 // ErrNoConfig means that a prefix has no keys, or no release that has been rolled out.
 var ErrNoConfig = errors.New("no config")
 
+var errPanicked = errors.New("the program panicked")
+
 // LiveOptions configures a [LiveConfig].
 type LiveOptions struct {
 	// Released follows the releases of the last prefix instead of the keys.
@@ -52,6 +54,7 @@ type LiveConfig struct {
 }
 
 // Live returns the keys of some prefixes, of which a later one wins, and keeps them up to date. ctx limits only this call.
+// If OnChange rejects a release whose rollout is in progress, the call waits for its withdrawal and the current release.
 func (c *Client) Live(ctx context.Context, prefixes []string, options LiveOptions) (*LiveConfig, error) {
 	if prefixes = slices.Clone(prefixes); len(prefixes) == 0 {
 		return nil, invalid("no prefix")
@@ -74,8 +77,7 @@ func (c *Client) Live(ctx context.Context, prefixes []string, options LiveOption
 		l.follower.leave()
 	})
 	c.atClose(following, l.close)
-	if err := l.applyFirst(ctx); err != nil {
-		l.close()
+	if err := l.start(ctx); err != nil {
 		return nil, err
 	}
 	if options.Once {
@@ -104,9 +106,23 @@ func (l *LiveConfig) Current() *Snapshot { return l.current.Load() }
 // exit without it counts as a death.
 func (l *LiveConfig) Close() {
 	if isPanicking() && !l.options.Once && l.follower.probation.Load() != nil {
-		l.follower.note(errors.New("the program panicked"), true)
+		l.follower.note(errPanicked, true)
 	}
 	l.close()
+}
+
+// start applies the first config, and stops following unless that succeeds.
+func (l *LiveConfig) start(ctx context.Context) (err error) {
+	err = errPanicked // stays if OnChange does not return
+	defer func() {
+		if err == errPanicked {
+			l.follower.note(err, true)
+		}
+		if err != nil {
+			l.close()
+		}
+	}()
+	return l.applyFirst(ctx)
 }
 
 func (l *LiveConfig) applyFirst(ctx context.Context) error {
@@ -115,25 +131,33 @@ func (l *LiveConfig) applyFirst(ctx context.Context) error {
 	if cached != nil {
 		late = time.After(cacheDelay)
 	}
-	select {
-	case config := <-l.follower.newest:
-		if err := l.apply(config); err == nil || cached == nil || errors.Is(err, ErrNoConfig) {
-			return err
+	var rejection error
+	for {
+		select {
+		case config := <-l.follower.newest:
+			isProvisional := l.follower.probation.Load() != nil
+			rejection = l.apply(config)
+			if rejection != nil && cached == nil && isProvisional {
+				continue // the withdrawal brings the current release
+			}
+			if rejection == nil || cached == nil || errors.Is(rejection, ErrNoConfig) {
+				return rejection
+			}
+		case err := <-l.follower.failures:
+			if cached == nil || !isTransient(err) {
+				return cmp.Or(rejection, err)
+			}
+		case <-ctx.Done():
+			if cached == nil || ctx.Err() != context.DeadlineExceeded {
+				return context.Cause(ctx)
+			}
+		case <-l.follower.open.Done():
+			return ErrClosed
+		case <-late:
 		}
-	case err := <-l.follower.failures:
-		if cached == nil || !isTransient(err) {
-			return err
-		}
-	case <-ctx.Done():
-		if cached == nil || ctx.Err() != context.DeadlineExceeded {
-			return context.Cause(ctx)
-		}
-	case <-l.follower.open.Done():
-		return ErrClosed
-	case <-late:
+		l.follower.warn("using the last good config", "revision", cached.Revision)
+		return l.apply(cached)
 	}
-	l.follower.warn("using the last good config", "revision", cached.Revision)
-	return l.apply(cached)
 }
 
 // apply makes a config the current one unless it is rejected, and reports the result.

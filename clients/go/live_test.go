@@ -2,6 +2,8 @@ package holdfast
 
 import (
 	"context"
+	"encoding/json"
+	"fmt"
 	"io"
 	"net/http"
 	"path"
@@ -85,6 +87,58 @@ func rejectReleases(ctx context.Context, t *testing.T, client, consumer *Client)
 	wantText(t, job.Current().Text("port"), "80")
 	down := connect(t, Config{Endpoints: []string{serve(t, dropConnection)}, Namespace: client.namespace, Timeout: 100 * time.Millisecond})
 	wantText(t, must(down.Live(ctx, prefixes, options)).Current().Text("port"), "81")
+}
+
+func TestAProgramThatRejectsItsFirstReleaseWaitsForTheWithdrawal(t *testing.T) {
+	t.Parallel()
+	release := func(revision int, port string, isProvisional bool) string {
+		const form = `{"revision":%d,"provisional":%t,"release":{"revision":%[1]d,"prefixes":["a/"],"items":[{"key":"a/port","value":%[3]q}]}}`
+		return fmt.Sprintf(form, revision, isProvisional, port)
+	}
+	for name, c := range map[string]struct {
+		afterFailure string
+		err          error
+	}{
+		"withdrawn":        {release(1, "80", false), nil},
+		"no other release": {`{"revision":0,"provisional":false}`, strconv.ErrSyntax},
+		"became current":   {`{"revision":2,"provisional":false}`, strconv.ErrSyntax},
+	} {
+		t.Run(name, func(t *testing.T) {
+			client := mockClient(t, func(w http.ResponseWriter, r *http.Request) {
+				var sent report
+				json.NewDecoder(r.Body).Decode(&sent)
+				switch {
+				case sent.Failed || sent.Leaving:
+					body(c.afterFailure)(w, r)
+				case sent.Received == 0:
+					body(release(2, "eighty", true))(w, r)
+				default:
+					freeze(w, r)
+				}
+			})
+			options := LiveOptions{Released: true, OnChange: func(s *Snapshot) error { return errorOf(strconv.Atoi(s.Text("port"))) }}
+			live, err := client.Live(testContext(t), []string{"a/"}, options)
+			wantError(t, err, c.err)
+			if err == nil {
+				wantText(t, live.Current().Text("port"), "80")
+			}
+		})
+	}
+}
+
+func TestAPanicInTheFirstCallbackStopsFollowing(t *testing.T) {
+	ctx, client := onNode(t)
+	must(client.Put(ctx, "a/k", nil))
+	defer func() {
+		wantText(t, recover(), "crash")
+		eventually(t, func() bool {
+			for range client.closers.Range {
+				return false
+			}
+			return true
+		})
+	}()
+	client.Live(ctx, []string{"a/"}, LiveOptions{OnChange: func(*Snapshot) error { panic("crash") }})
 }
 
 func TestADeferredCloseKnowsOfAPanic(t *testing.T) {

@@ -61,8 +61,8 @@ func TTL(ttl time.Duration) LockOption { return lockOption(func(o *lockOptions) 
 // one session for locks that are held together. Goroutines that share it get a lock in the order of their calls.
 func InSession(s *Session) LockOption { return lockOption(func(o *lockOptions) { o.session = s }) }
 
-// Wait limits the time in the queue, to at most 1 h. The call then fails with [ErrWaitTimeout], or with
-// [ErrLockHeld] if the limit is zero. Without this option, a call waits until its context is done.
+// Wait limits the time in the queue. The call then fails with [ErrWaitTimeout], or with [ErrLockHeld] if the
+// limit is zero. Without this option, a call waits until its context is done, through any outage.
 func Wait(limit time.Duration) LockOption {
 	return lockOption(func(o *lockOptions) { o.wait, o.limited = limit, true })
 }
@@ -70,8 +70,8 @@ func Wait(limit time.Duration) LockOption {
 // Label sets a text that is shown with the lock's holder.
 func Label(label string) LockOption { return lockOption(func(o *lockOptions) { o.label = label }) }
 
-// MinHold keeps others from acquiring a single lock until this long after the grant, even if it is released sooner. A
-// short job then runs once, however its replicas are staggered. [Wait] defaults to zero with it.
+// MinHold keeps others from acquiring a single lock until this long after the grant, up to 30 days, even if it is released
+// sooner. A short job then runs once, however its replicas are staggered. [Wait] defaults to zero with it.
 func MinHold(d time.Duration) LockOption { return lockOption(func(o *lockOptions) { o.minHold = d }) }
 
 // MaxHold cancels the lock's context with [ErrMaxHold] this long after the grant. Unless its holder releases it
@@ -116,6 +116,7 @@ type claim struct {
 	entries     []listedClaim
 	ctx         leaseContext
 	untrack     func(cause error)
+	work        workContext // only for WithLock
 	grantedAt   time.Duration
 	inUse       atomic.Bool // whether the program has got it, and has not released it
 	ended       chan struct{}
@@ -138,6 +139,7 @@ func (c *claim) Release() error { return c.end(c.session.transport.timeout) }
 
 func (c *claim) end(timeout time.Duration) error {
 	c.untrack(ErrReleased)
+	c.tellWork()
 	c.inUse.Store(false)
 	c.client.wants.remove(c.want)
 	if c.ownsSession {
@@ -174,6 +176,7 @@ func (c *claim) supervise() {
 		sleep(c.ctx, min(c.holdLeft(), clockCheckInterval))
 	}
 	<-c.ctx.Done()
+	c.tellWork()
 	c.client.wants.remove(c.want)
 	switch cause := context.Cause(c.ctx); cause {
 	case ErrRevoked:
@@ -241,7 +244,7 @@ func (l *Lock) Downgrade(ctx context.Context) error {
 		return &Error{Applied: AppliedNo, cause: context.Cause(l.ctx)}
 	}
 	client := l.client
-	_, err := client.call(ctx, request{method: http.MethodPost, path: l.path + "/downgrade", hedge: client.hedgeAfter(overdueAfter)})
+	_, err := client.call(ctx, request{method: http.MethodPost, path: l.path + "/downgrade", hedge: overdueAfter})
 	if errors.Is(err, Code("claim-ended")) {
 		l.untrack(ErrRevoked)
 	}
@@ -253,15 +256,34 @@ func (l *Lock) Downgrade(ctx context.Context) error {
 	return err
 }
 
-// workContext is the context of the work in WithLock. It is a child of the lock's, and caller cancels it too.
+// workContext is the context of the work in WithLock.
 type workContext struct {
-	leaseContext
-	caller context.Context
+	context.Context
+	cancel context.CancelCauseFunc
+}
+
+// newWorkContext returns a child of the caller's context, which ends with the lock too. The lease does not cancel
+// it directly: that would call into the caller's context, which may need the mutex of the same lease.
+func (c *claim) newWorkContext(caller context.Context) workContext {
+	child, cancel := context.WithCancelCause(caller)
+	check := func() {
+		_ = caller.Err() // makes an outer lock check its lease
+		c.tellWork()
+	}
+	return workContext{leaseContext{c.mark(child, c.cancelledBy), check}, cancel}
+}
+
+// tellWork cancels the work of WithLock if the lock has ended.
+func (c *claim) tellWork() {
+	if c.work.cancel != nil && c.ctx.Err() != nil {
+		c.work.cancel(context.Cause(c.ctx))
+	}
 }
 
 // WithLock runs work while it holds a lock, and releases the lock when work returns or panics. The context
-// of work is cancelled when ctx is, or when the lock is lost. The result joins the error of work with the
-// cause of any loss. A failed release is only logged, because the work is done and the lock becomes free anyway.
+// of work is a child of ctx, with its deadline and values, and is also cancelled when the lock is lost. The result
+// joins the error of work with the cause of any loss. A failed release is only logged, because the work is done
+// and the lock becomes free anyway.
 func (c *Client) WithLock(ctx context.Context, name string, work func(context.Context, *Lock) error, options ...LockOption) error {
 	a := c.acquisition(options, "locks", name, "claims")
 	a.scoped = true
@@ -275,11 +297,7 @@ func (c *Client) WithLock(ctx context.Context, name string, work func(context.Co
 			c.warn("cannot release the lock", "lock", name, "error", err)
 		}
 	}()
-	// The lock's context is the parent, so that a loss cancels the work without any delay.
-	working, cancel := context.WithCancelCause(lock.ctx)
-	defer cancel(nil)
-	defer context.AfterFunc(ctx, func() { cancel(context.Cause(ctx)) })()
-	err = work(workContext{leaseContext{working, lock.ctx.check}, ctx}, lock)
+	err = work(lock.work.Context, lock)
 	// Closing the session also gives ErrReleased, but it takes the lock from work that has not released it.
 	if lock.ctx.Err() != nil && (context.Cause(lock.ctx) != ErrReleased || lock.inUse.Load()) {
 		return errors.Join(err, context.Cause(lock.ctx))

@@ -21,6 +21,8 @@ import (
 var stopNode = func() {}
 
 func TestMain(m *testing.M) {
+	os.Unsetenv("HTTPS_PROXY")
+	os.Unsetenv("https_proxy")
 	m.Run()
 	stopNode()
 }

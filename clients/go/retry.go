@@ -7,11 +7,13 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"log/slog"
 	"math/rand/v2"
 	"net/http"
 	"net/url"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 	"unicode/utf8"
 )
@@ -29,19 +31,32 @@ type request struct {
 	query        url.Values
 	header       map[string]string
 	body         []byte
-	// waitingBody replaces body for a wait, which is shorter for each attempt.
-	waitingBody func() (body []byte, wait time.Duration)
-	stream      bool
-	err         error // why the request must not be sent
+	stream       bool
+	err          error // why the request must not be sent
+
+	// waitEnd is the time until which a node may stay silent. The timeouts and the hedge count from then.
+	waitEnd time.Time
+	// waitingBody replaces body, because each attempt asks for the rest of the wait.
+	waitingBody func(wait time.Duration) []byte
+	// continues is set if an earlier call for the same id may have taken effect.
+	continues bool
 
 	timeout, attemptTimeout time.Duration // default to the client's
-	// hedge blocks until another attempt should start beside those in flight, and returns its endpoint.
-	hedge func(ctx context.Context, previous int) int
+	// hedge, if set, is the delay after which a further attempt starts beside those in flight.
+	hedge time.Duration
 	// persistent keeps retrying after a 401 or a TLS fault, in case a file is replaced meanwhile.
 	persistent bool
 	pauseMax   time.Duration
 	// optional gives up when a node sheds load, because the caller has a request that is never shed.
 	optional bool
+}
+
+// restOfWait is zero only for a request without a wait, which a node treats differently.
+func (r *request) restOfWait() time.Duration {
+	if r.waitEnd.IsZero() {
+		return 0
+	}
+	return max(time.Until(r.waitEnd), time.Millisecond)
 }
 
 // call makes attempts until one has a definite result or the time is up.
@@ -50,7 +65,7 @@ func (t *transport) call(caller context.Context, r request) (*response, error) {
 		return nil, err
 	}
 	r.attemptTimeout = cmp.Or(r.attemptTimeout, t.attemptTimeout)
-	ctx, cancel := context.WithTimeout(caller, cmp.Or(r.timeout, t.timeout))
+	ctx, cancel := context.WithTimeout(caller, cmp.Or(r.timeout, t.timeout)+r.restOfWait())
 	defer cancel()
 	defer context.AfterFunc(t.open, cancel)()
 
@@ -58,6 +73,7 @@ func (t *transport) call(caller context.Context, r request) (*response, error) {
 	endpoint, uncertain, tlsFaults := int(t.current.Load()), false, 0
 	// One endpoint may be a load balancer, where each new connection can lead to another node.
 	perPause := max(len(t.endpoints), 3)
+	isMisconfigured := false
 	for failures := 1; ctx.Err() == nil && t.open.Err() == nil; failures++ {
 		o := t.round(ctx, &r, endpoint)
 		uncertain = uncertain || o.uncertain
@@ -74,6 +90,7 @@ func (t *transport) call(caller context.Context, r request) (*response, error) {
 		if tlsFaults++; !o.tlsFault {
 			tlsFaults = 0
 		} else if tlsFaults >= perPause && !r.persistent {
+			isMisconfigured = true
 			break
 		}
 		pause := cmp.Or(o.retryAfter, backoff(failures/perPause-1))
@@ -84,7 +101,10 @@ func (t *transport) call(caller context.Context, r request) (*response, error) {
 			sleep(ctx, jitter(min(pause, cmp.Or(r.pauseMax, pause))))
 		}
 	}
-	return nil, t.gaveUp(caller, last, uncertain && r.method != http.MethodGet)
+	err := t.gaveUp(caller, last, (uncertain || r.continues) && r.method != http.MethodGet)
+	err.isIndefinite = true
+	err.isMisconfigured = isMisconfigured
+	return nil, err
 }
 
 // round sends an attempt and its hedges, and returns the first definite result or else the last failure. A
@@ -92,14 +112,16 @@ func (t *transport) call(caller context.Context, r request) (*response, error) {
 func (t *transport) round(ctx context.Context, r *request, endpoint int) outcome {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	outcomes, due, finished := make(chan outcome), make(chan int, 1), make(chan struct{})
+	outcomes, finished := make(chan outcome), make(chan struct{})
 	defer close(finished)
 	inFlight := 0
 	uncertain := false
+	var arriving atomic.Bool
+	var due <-chan time.Time
 	start := func(endpoint int) {
 		inFlight++
 		go func() {
-			o := t.attempt(ctx, r, endpoint)
+			o := t.attempt(ctx, r, endpoint, &arriving)
 			o.endpoint = endpoint
 			select {
 			case outcomes <- o:
@@ -109,8 +131,8 @@ func (t *transport) round(ctx context.Context, r *request, endpoint int) outcome
 				}
 			}
 		}()
-		if r.hedge != nil {
-			go func() { due <- r.hedge(ctx, endpoint) }()
+		if r.hedge > 0 {
+			due = time.After(r.restOfWait() + r.hedge)
 		}
 	}
 	start(endpoint)
@@ -120,8 +142,12 @@ func (t *transport) round(ctx context.Context, r *request, endpoint int) outcome
 			hedges = nil
 		}
 		select {
-		case endpoint := <-hedges:
-			if ctx.Err() == nil {
+		case <-hedges:
+			if arriving.Swap(false) {
+				due = time.After(r.hedge)
+			} else if ctx.Err() == nil {
+				t.closeIdleConnections()
+				endpoint = t.next(endpoint)
 				start(endpoint)
 			}
 		case o := <-outcomes:
@@ -129,9 +155,9 @@ func (t *transport) round(ctx context.Context, r *request, endpoint int) outcome
 			uncertain = uncertain || o.uncertain
 			o.retry = r.retries(o)
 			if o.retry && ctx.Err() == nil {
-				t.warn("attempt failed", "method", r.method, "path", r.path, "error", o.err)
+				t.log(slog.LevelInfo, "attempt failed", "method", r.method, "path", r.path, "error", o.err)
 				if o.err.Status != http.StatusTooManyRequests {
-					t.pool.CloseIdleConnections()
+					t.closeIdleConnections()
 				}
 			}
 			if !o.retry || inFlight == 0 {
@@ -148,16 +174,6 @@ func (r *request) retries(o outcome) bool {
 		return false
 	}
 	return o.retry || r.persistent && o.err.Code == ErrUnauthenticated
-}
-
-// hedgeAfter hedges a request after a delay, on a new connection to the next endpoint.
-func (t *transport) hedgeAfter(delay time.Duration) func(context.Context, int) int {
-	return func(ctx context.Context, previous int) int {
-		if sleep(ctx, delay) {
-			t.pool.CloseIdleConnections()
-		}
-		return t.next(previous)
-	}
 }
 
 func (t *transport) next(endpoint int) int { return (endpoint + 1) % len(t.endpoints) }

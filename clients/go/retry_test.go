@@ -132,16 +132,36 @@ func TestInvalidArgumentsAreNotSent(t *testing.T) {
 	}
 }
 
-func TestAnEncodedSlashIsRepeatedForProxies(t *testing.T) {
-	const path = "/v1/namespaces/default/elections/a%2Fb"
-	endpoint := serve(t, func(w http.ResponseWriter, r *http.Request) {
-		if r.RequestURI != "/holdfast"+path || r.Header.Get("Holdfast-Path") != path {
-			t.Errorf("got %s with %v", r.RequestURI, r.Header)
+func TestAnEncodedPathIsRepeatedForProxies(t *testing.T) {
+	for name, encoded := range map[string]string{"a/b": "a%2Fb", "a?b": "a%3Fb", "100%": "100%25"} {
+		path := "/v1/namespaces/default/elections/" + encoded
+		endpoint := serve(t, func(w http.ResponseWriter, r *http.Request) {
+			if r.RequestURI != "/holdfast"+path || r.Header.Get("Holdfast-Path") != path {
+				t.Errorf("got %s with %v", r.RequestURI, r.Header)
+			}
+			w.Write(encode(map[string]any{"name": name, "leader": nil}))
+		})
+		client := connect(t, Config{Endpoints: []string{endpoint + "/holdfast/"}})
+		wantText(t, must(client.Leader(testContext(t), name)), "<nil>")
+	}
+}
+
+func TestAResponseThatIsArrivingIsNotHedged(t *testing.T) {
+	t.Parallel()
+	var attempts atomic.Int32
+	client := mockClient(t, func(w http.ResponseWriter, r *http.Request) {
+		attempts.Add(1)
+		for i := 0; i < 80 && sleep(r.Context(), 10*time.Millisecond); i++ {
+			w.Write([]byte(" "))
+			w.(http.Flusher).Flush()
 		}
-		w.Write([]byte(`{"name":"a/b","leader":null}`))
 	})
-	client := connect(t, Config{Endpoints: []string{endpoint + "/holdfast/"}})
-	wantText(t, must(client.Leader(testContext(t), "a/b")), "<nil>")
+	// A stall of the machine is a reason to hedge, so one call without a hedge is enough.
+	eventually(t, func() bool {
+		attempts.Store(0)
+		must(client.call(testContext(t), request{method: http.MethodGet, path: "/v1", hedge: hedgeDelay}))
+		return attempts.Load() == 1
+	})
 }
 
 func TestAnAddressFromAResponseIsNeverUsed(t *testing.T) {

@@ -36,12 +36,16 @@ type Session struct {
 
 // NewSession creates a session. ctx limits only this call.
 func (c *Client) NewSession(ctx context.Context, options SessionOptions) (*Session, error) {
+	return c.newSession(ctx, options, true)
+}
+
+func (c *Client) newSession(ctx context.Context, options SessionOptions, startsLease bool) (*Session, error) {
 	s := &Session{transport: c.transport, id: randomID(), ttl: cmp.Or(options.TTL, 15*time.Second).Truncate(time.Millisecond)}
 	fields := map[string]any{"ttl_ms": s.ttl.Milliseconds(), "lock_delay_ms": milliseconds(options.LockDelay)}
 	fields["name"] = cmp.Or(options.Name, clientName())
 	// The id is new, so the session is younger than the first attempt, whichever attempt created it.
 	renewedAt := c.now()
-	r := request{method: http.MethodPut, path: s.path(), header: jsonHeader(), body: encode(fields), hedge: c.hedgeAfter(overdueAfter)}
+	r := request{method: http.MethodPut, path: s.path(), header: jsonHeader(), body: encode(fields), hedge: overdueAfter}
 	reply, err := c.call(ctx, r)
 	if err != nil {
 		return nil, err
@@ -49,13 +53,13 @@ func (c *Client) NewSession(ctx context.Context, options SessionOptions) (*Sessi
 	if _, err := s.decodeView(reply); err != nil {
 		return nil, err
 	}
-	s.clusterID = reply.header.Get("Cluster-Id")
-	if c.now()-renewedAt > s.ttl/3 {
+	s.clusterID = reply.clusterID()
+	if startsLease && c.now()-renewedAt > s.ttl/3 {
 		if renewedAt, _, err = s.send(ctx, s.keepaliveRequest(false)); err != nil {
 			return nil, err
 		}
 	}
-	s.lease = newLease(ctx, c.transport, s.ttl, renewedAt)
+	s.lease = newLease(ctx, c.transport, s.ttl, renewedAt, startsLease)
 	s.lockDelay = options.LockDelay
 	s.ctx, _ = s.lease.track(ctx, nil)
 	if !c.renewer.add(s) {
@@ -86,11 +90,21 @@ func (s *Session) wakeWaiters() {
 func (s *Session) release(path string, timeout time.Duration) error {
 	err := s.transport.delete(context.Background(), path, timeout)
 	go func(err error) {
-		for (isTransient(err) || errors.Is(err, ErrUnauthenticated)) && sleep(s.lease.ctx, jitter(hedgeDelay)) {
+		for failures := 0; mayRemain(err) && sleep(s.lease.ctx, jitter(backoff(failures))); failures++ {
 			err = s.transport.delete(s.lease.ctx, path, s.transport.timeout)
 		}
 	}(err)
 	return err
+}
+
+// mayRemain reports whether a claim can still exist after its deletion has returned err.
+func mayRemain(err error) bool {
+	return err != nil && !errors.Is(err, Code("invalid-name")) && !errors.Is(err, Code("namespace-not-found"))
+}
+
+// isSessionGone reports whether err is a node's response that a session has ended.
+func isSessionGone(err error) bool {
+	return errors.Is(err, Code("session-not-found")) || errors.Is(err, Code("session-expired"))
 }
 
 // delete ends a session or claim. The server remembers the id, so a delayed request cannot create it later.
@@ -100,7 +114,7 @@ func (t *transport) delete(ctx context.Context, path string, timeout time.Durati
 }
 
 func (t *transport) deletion(path string, timeout time.Duration) request {
-	return request{method: http.MethodDelete, path: path, timeout: timeout, hedge: t.hedgeAfter(overdueAfter)}
+	return request{method: http.MethodDelete, path: path, timeout: timeout, hedge: overdueAfter}
 }
 
 func (s *Session) path() string { return "/v1/sessions/" + s.id }
@@ -124,7 +138,7 @@ func (s *Session) renewBy(ctx context.Context, r request) error {
 	var e *Error
 	if err == nil {
 		s.lease.renew(sentAt, claims)
-	} else if errors.As(err, &e) && (e.Code == "session-not-found" || e.Code == "session-expired") {
+	} else if errors.As(err, &e) && isSessionGone(e) {
 		if e.clusterID != "" && s.clusterID != "" && e.clusterID != s.clusterID {
 			s.lease.end(ErrClusterChanged)
 		}

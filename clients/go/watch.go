@@ -121,7 +121,7 @@ func (w *watch) run(ctx context.Context, deliver func(Event) bool) error {
 			return err
 		}
 		w.warn("watch reconnects", "path", w.path, "error", err)
-		w.pool.CloseIdleConnections()
+		w.closeIdleConnections()
 		sleep(ctx, jitter(backoff(w.failures)))
 		w.failures++
 	}
@@ -133,7 +133,7 @@ func (w *watch) request() request {
 		header: map[string]string{"Accept": "text/event-stream"},
 		// A lagging node first waits for the starting revision.
 		attemptTimeout: w.attemptTimeout + 5*time.Second,
-		hedge:          w.hedgeAfter(hedgeDelay),
+		hedge:          hedgeDelay,
 	}
 	if len(w.subjects) > 0 && !slices.Contains(w.subjects, "") || w.parameter == "key" {
 		r.query[w.parameter] = w.subjects

@@ -73,6 +73,7 @@ func main() {
 	if err != nil {
 		log.Fatal(err)
 	}
+	slog.SetLogLoggerLevel(slog.LevelWarn)
 	config.Logger = slog.Default()
 	client, err := holdfast.New(config)
 	if err != nil {

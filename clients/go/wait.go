@@ -1,0 +1,87 @@
+package holdfast
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"net/http"
+	"time"
+)
+
+// callWaitMax is the longest wait of one call. A proxy cuts a silent request off, and a frozen node is as silent as one
+// that waits.
+const callWaitMax = 5 * time.Second
+
+func (a acquisition) hasTime() bool { return !a.limited || time.Until(a.waitEnd) > 0 }
+
+// put makes one call of a wait. All have the same claim id, which keeps the claim's place.
+func (a acquisition) put(ctx context.Context, c *claim) (*response, error) {
+	reply, err := a.call(ctx, a.request(c))
+	var e *Error
+	failed := errors.As(err, &e)
+	// Only a definite rejection of every attempt leaves no claim behind that could still be granted.
+	c.mayExist = c.mayExist || !failed || e.Applied != AppliedNo
+	if failed && e.Code == "claim-ended" && e.reason == "timed-out" {
+		return nil, waitTimeout() // the response that said so was lost
+	}
+	return reply, err
+}
+
+func (a acquisition) request(c *claim) request {
+	r := request{method: http.MethodPut, path: c.path, header: jsonHeader(), hedge: overdueAfter, continues: c.mayExist}
+	fields := map[string]any{"session": c.session.id}
+	if a.waits() {
+		r.waitEnd = time.Now().Add(min(callWaitMax, c.session.ttl/3))
+		isLast := a.limited && !r.waitEnd.Before(a.waitEnd)
+		if isLast {
+			r.waitEnd = a.waitEnd
+		}
+		fields["keep_waiting"] = !isLast
+	}
+	if a.label != "" {
+		fields["label"] = a.label
+	}
+	if a.minHold > 0 {
+		fields["min_hold_ms"] = milliseconds(a.minHold)
+	}
+	maps.Copy(fields, a.fields)
+	r.waitingBody = func(wait time.Duration) []byte {
+		sent := maps.Clone(fields)
+		sent["wait_ms"] = milliseconds(wait)
+		return encode(sent)
+	}
+	return r
+}
+
+func waitTimeout() *Error {
+	return refused(ErrWaitTimeout, http.StatusRequestTimeout, "the lock was not acquired in time")
+}
+
+// outlastOutage repeats a call while the cluster cannot serve it and the wait has time left.
+func (a acquisition) outlastOutage(ctx context.Context, call func() error) error {
+	for failures := 0; ; failures++ {
+		err := call()
+		if !isOutage(err) || !a.hasTime() || a.stopped(ctx) != nil {
+			return err
+		}
+		if failures == 0 {
+			a.warnAlways("the cluster is unavailable, and the wait for a lock goes on", "waits_at", a.place, "error", err)
+		}
+		a.pause(ctx, failures)
+	}
+}
+
+// isOutage reports whether a call has failed for a reason that does not end a wait.
+func isOutage(err error) bool {
+	var e *Error
+	return errors.As(err, &e) && (e.isIndefinite && !e.isMisconfigured || e.Status >= 500)
+}
+
+// pause sleeps before the next call, unless ctx is done or the client is closed.
+func (a acquisition) pause(ctx context.Context, failures int) {
+	select {
+	case <-time.After(jitter(backoff(failures))):
+	case <-ctx.Done():
+	case <-a.open.Done():
+	}
+}
