@@ -16,7 +16,7 @@ from holdfast import _clock, _settings
 
 @pytest.fixture(autouse=True)
 def _isolated(monkeypatch, tmp_path):
-    for name in [name for name in os.environ if name.startswith("HOLDFAST_")]:
+    for name in [name for name in os.environ if name.upper().startswith(("HOLDFAST_", "HTTPS_PROXY", "NO_PROXY"))]:
         monkeypatch.delenv(name)
     monkeypatch.setattr(_settings, "POD_DIR", tmp_path / "no-pod")
 

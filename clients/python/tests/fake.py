@@ -22,6 +22,11 @@ def problem(status, code, applied="no", retryable=False, **fields):
     return status, {"status": status, "code": code, "applied": applied, "retryable": retryable, "detail": "", **fields}
 
 
+def foreign(status):
+    """Returns a response that is not from a node."""
+    return status, b"<html>", {"Cluster-Id": None, "ETag": '"1"'}
+
+
 def script(*responses):
     """Returns these responses in turn, and then repeats the last one."""
     remaining = iter(responses)
@@ -66,8 +71,9 @@ class Handler(BaseHTTPRequestHandler):
             status, body, headers = (*response, {})[:3]
             data = body if isinstance(body, bytes) else json.dumps(body).encode()
             self.send_response(status)
-            for name, value in {**headers, "Content-Length": len(data)}.items():
-                self.send_header(name, value)
+            for name, value in {"Cluster-Id": "fake", **headers, "Content-Length": len(data)}.items():
+                if value is not None:
+                    self.send_header(name, value)
             self.end_headers()
             self.wfile.write(data)
 

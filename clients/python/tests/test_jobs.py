@@ -104,6 +104,11 @@ def test_a_lock_whose_minimum_hold_fails_is_released(fake, connect):
     assert server.requests[-1].method == "DELETE"
 
 
+def test_a_minimum_hold_can_last_30_days(client, http, name):
+    client.lock(name, min_hold=30 * 86_400).acquire().release()
+    assert view(http, name)["hold"]["remaining_ms"] > 29 * 86_400_000
+
+
 def test_a_refused_caller_learns_of_the_hold(client):
     client.lock("s3://bucket/../held/", min_hold=60).acquire().release()
     with pytest.raises(holdfast.LockHeldError) as caught:

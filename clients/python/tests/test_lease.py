@@ -154,7 +154,7 @@ def test_a_keepalive_gets_past_a_bad_node(fake, connect, clock, first):
 
 def test_an_old_grant_is_checked_before_it_counts(fake, connect):
     with pytest.raises(holdfast.LockLostError, match="revoked"):
-        connect(fake(Granting(lambda _: listing(), status=200)).url).lock("a").acquire()
+        connect(fake(Granting(lambda _: listing(), status=200)).url).lock("a", wait=0).acquire()
 
 
 @pytest.mark.parametrize(

@@ -158,7 +158,6 @@ def test_a_cancellation_in_a_blocking_callback_rejects_only_that_config(client, 
         eventually(lambda: config["mode"] == "better")
 
 
-@pytest.mark.skipif(sys.version_info < (3, 11), reason="a task cannot tell whose cancellation it sees")
 @pytest.mark.parametrize("callback", ["on_change", "health"])
 def test_a_cancellation_in_an_async_callback_withdraws_the_release(client, http, node, callback):
     prefix = f"cancels-{callback}/"

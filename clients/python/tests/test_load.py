@@ -1,8 +1,10 @@
 """A burst of calls, waits or edits leaves the event loop time to renew sessions."""
 
 import asyncio
+import time
+from unittest.mock import patch
 
-from fake import FREEZE, events, script
+from fake import FREEZE, events, problem, script
 from nodes import eventually
 from test_streams import change, item
 
@@ -41,21 +43,20 @@ def test_a_release_does_not_wait_behind_a_burst(node, name):
     asyncio.run(burst())
 
 
-def test_many_waits_read_their_claims_in_turn(fake):
-    server = fake(lambda request: (204, b"") if request.method == "DELETE" else FREEZE)
+def test_a_burst_on_a_busy_loop_starts_more_in_each_turn(fake):
+    server = fake(script(problem(404, "key-not-found")))
 
-    def reads():
-        return [request.path for request in server.requests if request.method == "GET"]
-
-    async def wait():
+    async def burst():
         async with holdfast.AsyncClient(server.url) as client:
-            waits = asyncio.gather(*[client.lock(f"job/{n}").acquire() for n in range(20)], return_exceptions=True)
-            # Hedges follow at intervals, so by this many every read that may start has started.
-            await asyncio.to_thread(eventually, lambda: len(reads()) >= 30)
-            assert len(set(reads())) == 4
-        await waits
+            with patch.object(_transport, "attempt", wraps=_transport.attempt) as attempt:
+                calls = asyncio.gather(*[client.get("k") for _ in range(100)])
+                for _ in range(12):
+                    time.sleep(0.05)  # The other work of the loop.
+                    await asyncio.sleep(0)
+                assert attempt.call_count >= 100
+                await calls
 
-    asyncio.run(wait())
+    asyncio.run(burst())
 
 
 def test_a_backlog_of_edits_is_merged_in_few_steps(fake, connect, monkeypatch):

@@ -139,6 +139,37 @@ def test_a_task_that_outlives_the_block_gets_the_lock(node, caplog, name, in_ses
     assert len(warnings(caplog)) == 1
 
 
+def test_a_plain_block_is_recognized_without_its_source(client, node, name):
+    program = """
+def blocking():
+    with client.lock(name):
+        client.lock(name, wait=3).acquire()
+
+async def in_task():
+    async with holdfast.AsyncClient(node) as client, client.lock(name):
+        await client.lock(name, wait=3).acquire()
+"""
+    names = {"client": client, "holdfast": holdfast, "name": name, "node": node}
+    exec(program, names)
+    with pytest.raises(holdfast.WaitTimeoutError, match="would-deadlock"):
+        names["blocking"]()
+    with pytest.raises(holdfast.WaitTimeoutError, match="would-deadlock"):
+        asyncio.run(names["in_task"]())
+
+
+def test_a_block_that_is_entered_by_a_call_outlives_its_exit_method(client, name):
+    with ExitStack() as stack:
+        detached = stack.enter_context(client.lock(f"{name}/detached", ttl=60))
+        stack.pop_all()
+    entered = client.lock(name, ttl=60)
+    assert hasattr(entered, "__exit__") and entered.__enter__()  # noqa: PT018
+    with pytest.raises(holdfast.WaitTimeoutError, match="wait-timeout"):
+        client.lock(name, wait=0.6).acquire()
+    for lock in [detached, entered]:
+        assert lock.held
+        lock.release()
+
+
 def test_the_warning_for_an_exit_stack_names_the_program(client, caplog, name):
     with ExitStack() as stack:
         stack.enter_context(client.lock(name))

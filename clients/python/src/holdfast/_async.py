@@ -17,7 +17,9 @@ from ._handles import Handle, LockHandle, LockOptions, SessionHandle, claim
 from ._holder import TTL_DEFAULT, Holder, SessionHolder, close
 from ._lease import Hold
 from ._live import AsyncLiveConfig
+from ._loop import running_loop
 from ._settings import ClientOptions, Settings
+from ._statement import exit_method
 from ._stream import Stream
 from ._transport import Transport
 from ._txn import Compare, Delete, Get, Put, TxnResult
@@ -50,6 +52,7 @@ class _AsyncHandle(Handle):
         self.lost: asyncio.Event = _Lost(holder.hold)
         """Set when this stops being held, also by a release."""
         self._scope: _compat.Timeout | None = None
+        self._loop: asyncio.AbstractEventLoop | None = None
         holder.hold.on_end(self._ended)
 
     async def acquire(self) -> Self:
@@ -57,7 +60,7 @@ class _AsyncHandle(Handle):
         return await self._acquire(is_block=False)
 
     async def _acquire(self, *, is_block: bool) -> Self:
-        with Caller(asyncio.current_task(), is_block=is_block) as caller:
+        with Caller(asyncio.current_task(), is_block=is_block, statement=self._statement) as caller:
             await self._holder.acquire(caller)
         return self
 
@@ -73,13 +76,18 @@ class _AsyncHandle(Handle):
     async def __aenter__(self) -> Self:
         """Acquires this. A loss cancels the block, which then raises LockLostError."""
         await self._acquire(is_block=True)
+        self._loop = running_loop()
         self._scope = await _compat.timeout(None).__aenter__()
         return self
 
+    @exit_method
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         scope, self._scope = self._scope, None
+        if kind is GeneratorExit and running_loop() is not self._loop:
+            self._holder.hold.is_given_up = True  # The garbage collector closes the coroutine, on any thread.
+            return
         try:
             if scope:
                 await scope.__aexit__(kind, error, trace)

@@ -3,14 +3,22 @@
 import json
 import ssl
 from dataclasses import dataclass
+from functools import partial
 from typing import Any
 
 import httpx
 
 from . import _clock, _compat
-from ._errors import HoldfastError, InvalidRequestError, ProtocolError, UnreachableError, from_problem
+from ._errors import (
+    ForeignResponseError,
+    HoldfastError,
+    InvalidRequestError,
+    ProtocolError,
+    UnreachableError,
+    from_problem,
+)
 from ._pool import Pool
-from ._settings import Settings
+from ._settings import Route, Settings
 from ._wire import BODY_BYTES_MAX, Call, Reply, millis, to_bytes
 
 NETWORK_ERRORS = (httpx.HTTPError, OSError)
@@ -30,25 +38,28 @@ class Failure:
 
 
 async def attempt(settings: Settings, pool: Pool, call: Call, endpoint: int, wait: float) -> Reply | Failure:
-    """Sends the request once. `wait` is what remains of the call's wait."""
+    """Sends the request once, on the route with this index. `wait` is what remains of the call's wait."""
+    route = settings.routes[endpoint]
     try:
-        request = _request(settings, call, settings.endpoints[endpoint], wait)
+        request = _request(settings, call, route, wait)
     except (httpx.InvalidURL, TypeError, ValueError) as error:
         return Failure(InvalidRequestError(str(error)), is_final=True)
-    base = settings.endpoints[endpoint]
     context = settings.tls.context()
-    connection = pool.take(base, context)
+    connection = pool.take(route, context)
     is_usable = False
     try:
         async with _compat.timeout((call.attempt_timeout or settings.attempt_timeout) + wait):
             sent_at = _clock.now()
             response = await connection.handle_async_request(request)
+            has_cluster_id = "Cluster-Id" in response.headers
+            if response.is_success and not has_cluster_id:
+                return _foreign(route, response.status_code)
             is_open = call.is_stream and response.status_code == 200
-            body = b"" if is_open else await _read(response)
+            body = b"" if is_open else await _read(call, response)
         is_usable = True
     except NETWORK_ERRORS as error:
-        is_unsent = isinstance(error, httpx.ConnectError | httpx.ConnectTimeout)
-        message = f"{base}: {str(error) or type(error).__name__}"
+        is_unsent = isinstance(error, httpx.ConnectError | httpx.ConnectTimeout | httpx.ProxyError)
+        message = f"{route}: {str(error) or type(error).__name__}"
         is_tls_fault = is_unsent and _is_tls_fault(error)
         return Failure(UnreachableError(message), is_uncertain=not is_unsent, is_tls_fault=is_tls_fault)
     finally:
@@ -56,30 +67,46 @@ async def attempt(settings: Settings, pool: Pool, call: Call, endpoint: int, wai
             pool.drop(connection)
     if is_open:
         return Reply(response, body, endpoint, sent_at, connection)
-    pool.put_back(base, context, connection)
-    return Reply(response, body, endpoint, sent_at) if response.is_success else classify(response.status_code, body)
+    pool.put_back(route, context, connection)
+    if response.is_success:
+        return Reply(response, body, endpoint, sent_at)
+    if failure := _problem(response.status_code, body):
+        return failure
+    if has_cluster_id and response.status_code < 500:
+        message = f"{route}: status {response.status_code} without a Holdfast problem document"
+        return Failure(ProtocolError(message), is_final=True)
+    return _foreign(route, response.status_code)
 
 
-def _request(settings: Settings, call: Call, endpoint: str, wait: float) -> httpx.Request:
+def _request(settings: Settings, call: Call, route: Route, wait: float) -> httpx.Request:
     headers, body = dict(call.headers), call.body
     if isinstance(body, dict):
         # A wait of zero would make it a try, which is rejected instead of timing out.
         fields = body | {"wait_ms": max(millis(wait), 1)} if call.wait else body
         body, headers["Content-Type"] = to_bytes(json.dumps(fields, ensure_ascii=False)), b"application/json"
-    if "%2F" in (path := call.target.partition("?")[0]):
+    if "%" in (path := call.target.partition("?")[0]):
         headers["Holdfast-Path"] = path.encode()  # A proxy may decode the path.
-    if call.target.startswith("/v1/") and settings.token and (token := settings.token.for_endpoint(endpoint)):
+    if call.target.startswith("/v1/") and settings.token and (token := settings.token.for_endpoint(route.endpoint)):
         headers["Authorization"] = f"Bearer {token}".encode()
     extensions: dict[str, Any] = {"timeout": {"connect": _CONNECT_TIMEOUT}, "sni_hostname": settings.server_name}
+    if route.proxy and settings.server_name:
+        extensions["trace"] = partial(_name_server, settings.server_name)
     pairs = [(name.encode(), value) for name, value in headers.items()]
-    url = endpoint + call.target
+    url = route.endpoint + call.target
     return httpx.Request(call.method, url, headers=pairs, content=body, extensions=extensions)
 
 
-async def _read(response: httpx.Response) -> bytes:
+async def _name_server(name: str, event: str, arguments: dict[str, Any]) -> None:
+    """In a tunnel, httpx ignores `sni_hostname`."""
+    if event.endswith("start_tls.started"):
+        arguments["server_hostname"] = name
+
+
+async def _read(call: Call, response: httpx.Response) -> bytes:
     body = bytearray()
     async for chunk in response.aiter_raw():
         body += chunk
+        call.received_bytes += len(chunk)
         if len(body) > BODY_BYTES_MAX:
             raise httpx.ReadError(f"the response is larger than {BODY_BYTES_MAX} bytes")
     return bytes(body)
@@ -92,19 +119,21 @@ def _is_tls_fault(error: BaseException | None) -> bool:
     return type(error) in (ssl.SSLError, ssl.SSLCertVerificationError)
 
 
-def classify(status: int, body: bytes) -> Failure:
-    """Classifies an error response by its status and its fields, so that unknown codes need no special case."""
+def _foreign(route: Route, status: int) -> Failure:
+    """Counts as no response. A proxy may return any status for a request that it has already forwarded."""
+    message = f"{route}: the response, with status {status}, is not from a Holdfast node"
+    return Failure(UnreachableError(message) if status >= 500 else ForeignResponseError(message), is_uncertain=True)
+
+
+def _problem(status: int, body: bytes) -> Failure | None:
+    """Classifies a problem document by its status and its fields, so that unknown codes need no special case."""
     try:
         error = from_problem(json.loads(body))
         retry_after = float(error.problem.get("retry_after_ms") or 0) / 1000
     except (LookupError, TypeError, ValueError, RecursionError):
-        error = None
-    if error is None or error.status != status:
-        message = f"status {status} without a Holdfast problem document"
-        # A proxy may return any 5xx for a request that it has already forwarded.
-        if status >= 500:
-            return Failure(UnreachableError(message), is_uncertain=True)
-        return Failure(ProtocolError(message), is_final=True)
+        return None
+    if error.status != status:
+        return None
     if error.applied == "unknown" or error.code == "idempotency-in-flight":
         may_retry = error.code == "outcome-unknown" or error.problem.get("retryable") is True
         is_final = not may_retry or error.problem.get("replayable") is False

@@ -2,12 +2,14 @@
 
 import functools
 import inspect
+import math
 import threading
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
+from functools import partial
 from typing import Concatenate, Generic, ParamSpec, TypeVar
 
-from . import _compat, _threads
+from . import _clock, _compat, _threads
 from ._async import AsyncClient
 from ._caller import Caller
 from ._compat import Self, Unpack
@@ -19,6 +21,7 @@ from ._lease import Hold
 from ._live import LiveConfig
 from ._runner import Runner
 from ._settings import ClientOptions
+from ._statement import exit_method
 from ._watch import AsyncWatch
 
 P = ParamSpec("P")
@@ -26,59 +29,97 @@ T = TypeVar("T")
 
 
 class _Lost(threading.Event):
-    """Also reads the lease, because the client's thread may not have run since a pause or a fork."""
+    """Also reads the lease, because the client's thread may not have run since a pause or a fork.
+
+    It leaves out the lock of its base class, which an interrupted wait could keep from the client's thread.
+    """
 
     def __init__(self, hold: Hold) -> None:
         super().__init__()
         self._hold = hold
+        self._is_set = False
+        self._waiters: set[_threads.Signal] = set()
 
     def is_set(self) -> bool:
-        return super().is_set() or self._hold.state()[1] is not None
+        return self._is_set or self._hold.state()[1] is not None
+
+    def set(self) -> None:
+        self._is_set = True
+        with suppress(KeyError):
+            while True:
+                self._waiters.pop().set()
+
+    def clear(self) -> None:
+        self._is_set = False
 
     def wait(self, timeout: float | None = None) -> bool:
-        if timeout is None:
-            _threads.wait(self)
-        return self.is_set() or super().wait(timeout) or self.is_set()
+        until = math.inf if timeout is None else _clock.monotonic() + timeout
+        signal = _threads.Signal()
+        self._waiters.add(signal)
+        try:
+            while not self.is_set() and (left := until - _clock.monotonic()) > 0:
+                signal.wait(min(left, _clock.SLICE))
+        finally:
+            self._waiters.discard(signal)
+        return self.is_set()
+
+
+def _after_giving_up(hold: Hold, then: Callable[[], None]) -> Callable[[], None]:
+    """Returns a function that gives the hold up, and then calls `then`.
+
+    It consists of built-ins, because a function in Python can be interrupted before its first statement.
+    """
+    give_up = partial(setattr, hold, "is_given_up", True)
+    calls = map(lambda _: then(), iter(give_up, object()))  # noqa: C417
+    return partial(next, calls)
 
 
 class _BlockingHandle(Handle):
     def __init__(self, runner: Runner, holder: Holder) -> None:
         self._runner, self._holder = runner, holder
+        self._is_block = False
         self.lost: threading.Event = _Lost(holder.hold)
         """Set when this stops being held, also by a release."""
-        self._set_lost = _threads.setter(self.lost)
+        vars(self)["release"] = _after_giving_up(holder.hold, partial(runner.clean_up, holder.release))
         # The callback refers to this handle, so garbage collection cannot stop the runner while the lock is held.
         holder.hold.on_end(self._ended)
 
     def _ended(self) -> None:
-        self._set_lost()
+        self.lost.set()
 
     def acquire(self) -> Self:
         """Acquires this and starts renewing it. An interrupt leaves the queue."""
-        return self._acquire(is_block=False)
-
-    def _acquire(self, *, is_block: bool) -> Self:
         try:
-            with Caller(None, is_block=is_block) as caller:
+            with Caller(None, is_block=self._is_block, statement=self._statement) as caller:
                 self._runner.run(lambda: self._holder.acquire(caller))
+            return self
         except HoldfastError:
             raise
         except BaseException:
-            self._runner.run(self._holder.abandon)  # The grant may have coincided with the interrupt.
+            self._holder.hold.is_given_up = True  # The grant may have coincided with the interrupt.
+            self._abandon()
             raise
-        return self
 
     def release(self) -> None:
         """Releases this. It counts as released from the start of the call, whatever the result."""
-        self._runner.run(self._holder.release)
+        vars(self)["release"]()
+
+    def _abandon(self) -> None:
+        with suppress(ClosedError):
+            self._runner.clean_up(self._holder.abandon)
 
     def __enter__(self) -> Self:
         """Acquires this. If it is lost meanwhile, the block raises LockLostError when it ends."""
-        return self._acquire(is_block=True)
+        self._is_block = True
+        try:
+            return self.acquire()
+        finally:
+            self._is_block = False
 
+    @exit_method
     def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
-        with suppress(ClosedError):
-            self._runner.run(self._holder.abandon)
+        self._holder.hold.is_given_up = True
+        self._abandon()
         if kind is None:
             self._holder.report_loss()
 
@@ -134,8 +175,8 @@ class Watch(Generic[T]):
 
     def close(self) -> None:
         """Closes the connection and ends the iteration, also in another thread."""
-        if self._runner.is_running:
-            self._runner.run(self._watch.close)
+        with suppress(ClosedError):
+            self._runner.clean_up(self._watch.close)
 
     def __enter__(self) -> Self:
         return self
@@ -216,7 +257,7 @@ class Client:
 
     def config(self, *prefixes: str, **options: Unpack[ConfigOptions]) -> LiveConfig:
         """Returns the keys of these prefixes, of which a later one wins, and keeps them up to date."""
-        return LiveConfig(self._client._transport, prefixes, options)._start(self._runner.run)
+        return LiveConfig(self._client._transport, prefixes, options)._start(self._runner)
 
     session = _handle(AsyncClient.session, Session)
     lock = _handle(AsyncClient.lock, Lock)

@@ -4,32 +4,38 @@ A thread's id does not show that: a pool lends the thread to other work while a 
 Nor does a context, which also passes to tasks that are not awaited. The stack, and what a task awaits, do.
 """
 
+import ast
 import asyncio
-import dis
-import sys
+import inspect
+import linecache
 import threading
 import traceback
 from collections.abc import Iterator
 from contextvars import ContextVar
+from functools import lru_cache
 from types import FrameType
 from typing import Any
 
+from ._awaiting import awaits, suspended_frames
+from ._statement import Statement
+
 _EARLIER: ContextVar[tuple["Caller", ...]] = ContextVar("holdfast_callers", default=())
-_ENTER_OPCODES = ("SETUP_WITH", "BEFORE_WITH", "BEFORE_ASYNC_WITH", "LOAD_SPECIAL")
-_AFTER_ENTER_OPCODES = ("CACHE", "EXTENDED_ARG", "GET_AWAITABLE", "LOAD_CONST", "SEND", "YIELD_FROM", "CALL")
 
 
 class Caller:
     """The code that acquires one lock. It is created on that code's own stack; `task` is None for a blocking call."""
 
-    def __init__(self, task: "asyncio.Task[Any] | None", *, is_block: bool) -> None:
+    def __init__(self, task: "asyncio.Task[Any] | None", *, is_block: bool, statement: Statement | None) -> None:
         self.is_block = is_block
         self._runner: asyncio.Task[Any] | threading.Thread | None = task or threading.current_thread()
-        self._stack = [frame for frame, _ in traceback.walk_stack(sys._getframe(1))]
+        self._stack = [frame for frame, _ in traceback.walk_stack(inspect.currentframe())][1:]
         # An eager task starts on the stack of its creator, which does not wait for it.
         if task and (root := getattr(task.get_coro(), "cr_frame", None)) in self._stack:
             del self._stack[self._stack.index(root) + 1 :]
-        self._blocks = list(_with_statements(self._stack)) if is_block else []
+        self._entries = list(_entries(self._stack)) if is_block else []
+        is_with = statement and self._entries and statement.is_entering(self._entries[0][0])
+        self.statement = statement if is_with else None
+        """The `with` statement that calls the lock's own enter method."""
         self._work_item = next((it for it in self._stack if _module(it) == "concurrent.futures.thread"), None)
         self._earlier = tuple(it for it in _EARLIER.get() if it._runner)
         _EARLIER.set((*self._earlier, self))
@@ -47,9 +53,21 @@ class Caller:
         self._earlier = ()
 
     def forget(self) -> None:
-        self._blocks = []
+        self._entries = []
         self._runner = None
         self._work_item = None
+
+    @property
+    def _blocks(self) -> list[FrameType]:
+        """The frame whose `with` has entered the lock, and those that did so through wrappers like @contextmanager."""
+        blocks = []
+        for index, (frame, line) in enumerate(self._entries):
+            is_with = _is_with(frame, line) if index else self.statement is not None
+            if is_with:
+                blocks.append(frame)
+            elif not _is_enter(frame):
+                break  # After a plain call of `__enter__`, the frame may go on to other work.
+        return blocks
 
     def runs_in(self, holder: "Caller") -> bool:
         """Returns whether this call is made from the holder's block."""
@@ -57,12 +75,12 @@ class Caller:
 
     def shares_function(self, holder: "Caller") -> bool:
         """Returns whether one call of a function has the `with` statements of both."""
-        return any(frame in self._blocks for frame in holder._blocks)
+        return not set(self._blocks).isdisjoint(holder._blocks)
 
     def is_nested_in(self, holder: "Caller") -> bool:
         """Returns whether the holder's block certainly waits for this call."""
-        is_suspended_in_block = any(frame in holder._blocks for frame in _suspended_frames(holder._runner))
-        return self.runs_in(holder) or (is_suspended_in_block and _awaits(holder._runner, self._runner))
+        is_suspended_in_block = not set(holder._blocks).isdisjoint(suspended_frames(holder._runner))
+        return self.runs_in(holder) or (is_suspended_in_block and awaits(holder._runner, self._runner))
 
     def looks_nested_in(self, holder: "Caller") -> bool:
         return holder._runner is self._runner or holder in self._earlier
@@ -78,7 +96,7 @@ class Caller:
         if holder.is_block:
             return False
         was_passed_on = isinstance(holder._runner, asyncio.Task) and holder._runner.done()
-        is_awaited = holder in self._earlier and _awaits(holder._runner, self._runner)
+        is_awaited = holder in self._earlier and awaits(holder._runner, self._runner)
         return holder._runner is self._runner or was_passed_on or is_awaited
 
 
@@ -90,35 +108,25 @@ def _is_enter(frame: FrameType) -> bool:
     return frame.f_code.co_name in ("__enter__", "__aenter__")
 
 
-def _with_statements(stack: list[FrameType]) -> Iterator[FrameType]:
-    """Yields the frame whose `with` enters the lock, and those that enter it through wrappers like @contextmanager."""
+def _entries(stack: list[FrameType]) -> Iterator[tuple[FrameType, int]]:
+    """Yields the frames that call the lock's enter method, or those of its wrappers, each with its line."""
     index = next(index for index, frame in enumerate(stack) if _is_enter(frame))
     for callee, frame in zip(stack[index:], stack[index + 1 :], strict=False):
-        if _is_enter(callee) and _is_at_with(frame):
-            yield frame
+        if _is_enter(callee):
+            yield frame, frame.f_lineno
         elif not _is_enter(frame):
             return
 
 
-def _is_at_with(frame: FrameType) -> bool:
-    """Tells a `with` statement from a plain call of `__enter__`, after which the frame may go on to other work."""
-    executed = (dis.opname[opcode] for opcode in frame.f_code.co_code[frame.f_lasti :: -2])
-    return next((it for it in executed if it not in _AFTER_ENTER_OPCODES), None) in _ENTER_OPCODES
+def _is_with(frame: FrameType, line: int) -> bool:
+    """A wrapper has no Statement, so only the source shows how it was entered. Without one, that is not certain."""
+    return line in _with_lines("".join(linecache.getlines(frame.f_code.co_filename, frame.f_globals)))
 
 
-def _suspended_frames(task: object) -> Iterator[FrameType]:
-    coroutine: Any = task.get_coro() if isinstance(task, asyncio.Task) else None
-    while frame := getattr(coroutine, "cr_frame", None):
-        yield frame
-        coroutine = coroutine.cr_await
-
-
-def _awaits(future: object, task: object) -> bool:
-    """Follows `await`, `gather`, `wait_for` and TaskGroup. Where asyncio's private names differ, it finds nothing."""
-    awaited = [getattr(future, "_fut_waiter", None), *getattr(future, "_children", ())]
-    for frame in _suspended_frames(future):
-        if frame.f_code is asyncio.wait_for.__code__:
-            awaited.append(frame.f_locals.get("fut"))
-        elif _module(frame) == "asyncio.taskgroups" and frame.f_code.co_name == "__aexit__":
-            awaited += getattr(frame.f_locals.get("self"), "_tasks", ())
-    return task in filter(None, awaited) or any(_awaits(it, task) for it in awaited if asyncio.isfuture(it))
+@lru_cache(maxsize=64)
+def _with_lines(source: str) -> set[int]:
+    try:
+        statements = [it for it in ast.walk(ast.parse(source)) if isinstance(it, ast.With | ast.AsyncWith)]
+    except (SyntaxError, ValueError):
+        return set()
+    return {line for it in statements for line in range(it.lineno, (it.items[-1].context_expr.end_lineno or 0) + 1)}

@@ -2,8 +2,8 @@
 
 import asyncio
 import math
+import secrets
 from collections.abc import Iterable
-from contextlib import suppress
 from typing import Any, Literal
 
 from . import _clock
@@ -12,22 +12,28 @@ from ._deadlock import Name, Want
 from ._errors import (
     HoldfastError,
     InvalidRequestError,
+    LockLostError,
     ProblemError,
     WaitTimeoutError,
     decoding,
     from_problem,
     has_code,
+    is_outage,
 )
 from ._holder import BLOCK_GRACE, TTL_DEFAULT, UNSUPPORTED, Holder, SessionHolder
-from ._keepalive import is_fresh, keepalive, renew, start_lease
+from ._keepalive import is_fresh, renew, start_lease
+from ._lease import Lease
+from ._line import Place
 from ._settings import client_name
-from ._transport import HEDGE_DELAY, OVERDUE, Transport, log
+from ._transport import OVERDUE, Transport, backoff, log
 from ._values import Guard
 from ._wire import Call, Reply, integer, media_type, millis, to_bytes
 from ._write import write
 
-_WAIT_MAX = 3600.0
-"""The longest wait of one request. A longer wait repeats the request, and the claim keeps its position."""
+_WAIT_MAX = 5.0
+"""The longest wait of one call. A longer wait repeats the call, and the claim keeps its position."""
+_WAIT_MIN = 0.001
+_SESSION_ENDED = ("session-expired", "session-not-found")
 _TIMED_OUT = {"code": "wait-timeout", "status": 408, "applied": "no", "detail": "the lock was not acquired in time"}
 _HELD = {"code": "lock-held", "status": 409, "applied": "no", "retryable": True}
 _DEADLOCK = {"code": "would-deadlock", "status": 409, "applied": "no", "stuck": []}
@@ -70,14 +76,18 @@ class ClaimHolder(Holder):
         self._wait = math.inf if wait is None or wait == math.inf else millis(wait) / 1000
         # The server creates a session for a single claim, but not for a set.
         self._own_session = SessionHolder(transport, self._ttl) if name is None and not session else None
-        self.session = session or self._own_session
+        self.session = session
+        self._has_implicit_session = not (session or self._own_session)
         collection = ("locks", "claims") if kind == "lock" else ("elections", "candidates")
         segments = ["lock-sets"] if name is None else [collection[0], name, collection[1]]
-        self._path = transport.path(*segments, self.id)
-        self._wait_ends_at = 0.0
+        self._collection = transport.path(*segments)
         self.session_id = ""
         self.tokens: dict[str, int] = {}
         self.initial_value: str | bytes | None = None
+
+    @property
+    def _path(self) -> str:
+        return f"{self._collection}/{self.id}"
 
     def guard(self) -> Guard:
         """Returns the newest grant. The locks of a set end together, so it stands for all of them."""
@@ -110,16 +120,15 @@ class ClaimHolder(Holder):
     async def _create(self, caller: Caller) -> None:
         pool = self.transport.pool
         self.is_block = caller.is_block
-        want = Want(self._locks, caller, ends_by_itself=self._max_hold is not None)
+        want = Want(self._locks, caller, ends_by_itself=self._max_hold is not None, is_done=self.is_done)
         if not self._wait:
             want.settled.set()
         outer = [it for it in pool.held if it.overlaps(want) and caller.looks_nested_in(it.caller)]
         self._refuse_if_nested(want, outer)
-        if self._own_session:
-            await self._own_session.acquire(caller)
         if self.session:
             self.session.check_process()
             self.session.check()
+            self._ttl = self.session.lease.ttl if self.session.lease else self._ttl
             want.is_waited_for = any(it.is_held and want.owns(it) for it in self.session.claims.values())
             self.session.claims[self] = want
         # A task of its own, so that a close can cancel it without cancelling the caller.
@@ -128,7 +137,7 @@ class ClaimHolder(Holder):
         self.hold.on_end(want.end)
         self.hold.on_end(lambda: pool.held.discard(want))
         suspects = outer if self._wait else []
-        while not (await asyncio.wait([obtaining], timeout=OVERDUE))[0]:
+        while not (await asyncio.wait([obtaining], timeout=OVERDUE if outer else None))[0]:
             self._refuse_if_nested(want, outer)  # A holder may have begun to await this task.
             if place := next((it.caller.place for it in suspects if it.is_held), None):
                 message = "the wait for %s at %s may be inside its own hold, which began at %s; locks are not reentrant"
@@ -147,31 +156,19 @@ class ClaimHolder(Holder):
             raise (ProblemError if is_mistake else WaitTimeoutError)(_DEADLOCK | {"detail": detail})
 
     async def _obtain(self, want: Want) -> None:
-        reply = await self._wait_for_grant(want)
+        pool = self.transport.pool
+        # Only a claim with `ttl_ms` has a session whose keepalives are about nothing but its own grant.
+        place = Place(pool.lines, (self._kind, self._name) if self._has_implicit_session and self._wait else self)
+        try:
+            lease = await self._wait_for_grant(want, place)
+        finally:
+            place.leave()
         want.is_held = True
         want.settled.set()
-        self.transport.pool.held.add(want)
-        with decoding():
-            view = reply.json()
-            if view["state"] != "held":
-                raise ValueError(f"unexpected claim state {view['state']!r}")
-            locks = view["locks"] if self._name is None else [view | {"name": self._name}]
-            self.tokens = {lock["name"]: integer(lock["fencing_token"]) for lock in locks}
-            self.session_id = view["session"]
-        namespace = self.transport.settings.namespace
-        self.hold.grants = frozenset((namespace, self._kind, name, self.id, n) for name, n in self.tokens.items())
-        self.hold.known_at = _clock.now()
+        pool.held.add(want)
         if self._max_hold is not None:
             self.hold.ends_at = self.hold.known_at + self._max_hold
-        if self.session and (lease := self.session.lease):
-            self.hold.attach(lease)
-            # After a wait or a retry the grant may be old, and only a keepalive shows that it still stands.
-            if not is_fresh(reply, lease.ttl):
-                await renew(self.transport, lease, lease.ttl)
-        else:
-            self.lease = await start_lease(self.transport, self.session_id, self._ttl, reply, self.hold)
-        if self.initial_value is not None:
-            await self.publish(self.initial_value)
+        self.hold.attach(lease)
         if self._min_hold_ms and "min_hold_ms" not in self._fields:
             body = {"min_hold_ms": self._min_hold_ms}
             await self.transport.send(Call("POST", f"{self._path}/hold", "id", body=body, hedge=OVERDUE))
@@ -204,88 +201,131 @@ class ClaimHolder(Holder):
         if _clock.now() >= until:
             raise from_problem(_TIMED_OUT)
 
-    async def _wait_for_grant(self, want: Want) -> Reply:
+    async def _wait_for_grant(self, want: Want, place: Place) -> Lease:
+        """Ends only with a grant, at the limit, or with an error that asking again cannot change."""
         until = _clock.now() + self._wait
+        failures = 0
+        has_warned = False
         while True:
-            await self._wait_for_turn(want, until)
-            want.may_retry.clear()  # Before the request, so that a release during it is not missed.
             try:
-                return await self._put(until)
-            except ProblemError as error:
-                if error.problem.get("reason") == "timed-out":
-                    raise from_problem(_TIMED_OUT) from error
-                if error.code in UNSUPPORTED and self._fields.pop("min_hold_ms", None):
-                    continue
-                if not (error.code == "would-deadlock" and self.session):
-                    raise
-                want.stuck = {name for wait in error.problem.get("stuck", []) for name in wait["waits_for"].items()}
-                if want.is_in_cycle(list(self.session.claims.values()), {*want.locks, *want.stuck}):
-                    raise
-            want.is_held_back = True
-            await self._pause(want.may_retry, until)
-
-    async def _put(self, until: float) -> Reply:
-        owner = {"session": self.session.id} if self.session else {"ttl_ms": millis(self._ttl)}
-        body = self._fields | owner | {"keep_waiting": self._wait > _WAIT_MAX}
-        while True:
-            left = max(until - _clock.now(), 0.001) if self._wait else 0
-            call = Call("PUT", self._path, "id", body=body, wait=min(left, _WAIT_MAX), hedge=self._until_overdue)
-            existed = self._may_exist
-            self._may_exist = True
-            self._wait_ends_at = _clock.now() + call.wait
-            try:
-                reply = await self.transport.send(call)
+                if lease := await self._ask(want, place, until):
+                    return lease
+                failures = 0
+                has_warned = False
             except HoldfastError as error:
-                self._may_exist = existed or error.applied != "no"
-                raise
-            if reply.response.status_code != 202:
-                reply.is_repeated |= existed
-                return reply
-            if _clock.now() >= until:
-                raise from_problem(_TIMED_OUT)
+                if is_outage(error) and _clock.now() < until:
+                    if not has_warned:
+                        log.warning("the wait for %s goes on through an outage: %s", self.description, error)
+                    has_warned = True
+                elif not (self._wait and self._start_over(error, place)):
+                    raise
+                elif _clock.now() >= until:
+                    raise from_problem(_TIMED_OUT) from error
+                await _clock.sleep_until(min(until, _clock.now() + max(backoff(failures), _retry_after(error))))
+                failures += 1
 
-    async def _until_overdue(self, call: Call) -> None:
-        """Returns when the cluster is reachable and has no reason to hold the request.
+    def _start_over(self, error: HoldfastError, place: Place) -> bool:
+        """Returns whether the claim was lost before the program saw it. Replaces the ids that have certainly ended."""
+        if isinstance(error, LockLostError) or has_code(error, "stale-token"):
+            return True  # The next call shows what has become of the claim.
+        if not (has_code(error, "claim-ended") or (has_code(error, *_SESSION_ENDED) and not self.session)):
+            return False
+        if self._own_session and has_code(error, *_SESSION_ENDED):
+            self.stop_renewing()
+            self._own_session = SessionHolder(self.transport, self._ttl)
+        self.id = secrets.token_hex(16)
+        self.tokens = {}
+        self._may_exist = False
+        place.move_to_end()
+        return True
 
-        A node that holds a waiting request is as silent as a frozen one, so this reads the claim on another connection.
-        """
-        interval: float | None = OVERDUE
-        while interval:
-            await asyncio.sleep(interval)
-            async with self.transport.pool.check_turn:
-                interval = await self._check_wait(call, interval)
-
-    async def _check_wait(self, call: Call, interval: float) -> float | None:
-        """Returns the time until the next check, or None if the response is overdue."""
+    async def _ask(self, want: Want, place: Place, until: float) -> Lease | None:
+        """Makes one call of a wait. Returns the lease of the grant, or None when the next call is due."""
+        if self._own_session and (not self.lease or self.lease.state()[1]):
+            self.lease = await self._own_session.open()
+        if not self._may_exist:
+            await self._wait_for_turn(want, until)
+        want.may_retry.clear()  # Before the request, so that a release during it is not missed.
         try:
-            reply = await self.transport.send(Call("GET", self._path, hedge=HEDGE_DELAY))
-            with decoding():
-                view = reply.json()
-                if view["state"] != "queued" or _clock.now() > self._wait_ends_at + OVERDUE:
-                    return None
-                interval, session = OVERDUE * (1 + view.get("position", 0) // 100), view["session"]
-        except HoldfastError as error:
-            if has_code(error, "claim-not-found"):
-                return None
-            # A rejected check does not end the wait, but it shows that the cluster is there.
-            if not has_code(error, "unauthenticated", "forbidden") or _clock.now() > self._wait_ends_at:
-                return interval
-            session = None
-        call.expires_at = _clock.now() + interval + self.transport.settings.deadline
-        if session and not self.session:
-            # The node that holds the request may no longer be able to renew the claim's own session.
-            with suppress(HoldfastError):
-                await keepalive(self.transport, session, self._ttl)
-        return interval
+            async with place.turn(until) as may_stay_open:
+                reply = await self._put(until, min(_WAIT_MAX, self._ttl / 3) if may_stay_open else _WAIT_MIN)
+        except ProblemError as error:
+            await self._handle_rejection(error, want, until)
+            return None
+        if reply.response.status_code != 202:
+            return await self._accept(reply)
+        if not place.is_foremost:
+            await self._stand_by(reply, place, until)
+        return None
 
-    def _finish(self) -> None:
-        super()._finish()
-        if self._own_session:
-            self._own_session.stop_renewing()
+    async def _put(self, until: float, wait_max: float) -> Reply:
+        left = max(until - _clock.now(), _WAIT_MIN) if self._wait else 0
+        is_last = left <= max(wait_max, _WAIT_MIN)
+        session = self.session or self._own_session
+        owner = {"session": session.id} if session else {"ttl_ms": millis(self._ttl)}
+        body = self._fields | owner | {"keep_waiting": not is_last}
+        call = Call("PUT", self._path, "id", body=body, wait=min(left, wait_max), hedge=OVERDUE)
+        reply = await self._send_creation(call)
+        if is_last and reply.response.status_code == 202:
+            raise from_problem(_TIMED_OUT)
+        return reply
+
+    async def _handle_rejection(self, error: ProblemError, want: Want, until: float) -> None:
+        """Returns when the same claim may be sent again, or else raises the error."""
+        if error.problem.get("reason") == "timed-out":
+            raise from_problem(_TIMED_OUT) from error
+        if error.code in UNSUPPORTED and self._fields.pop("min_hold_ms", None):
+            return
+        if not (error.code == "would-deadlock" and self.session):
+            raise error
+        want.stuck = {name for wait in error.problem.get("stuck", []) for name in wait["waits_for"].items()}
+        if want.is_in_cycle(list(self.session.claims.values()), {*want.locks, *want.stuck}):
+            raise error
+        want.is_held_back = True
+        await self._pause(want.may_retry, until)
+
+    async def _stand_by(self, queued: Reply, place: Place, until: float) -> None:
+        """Waits without a request. Keepalives keep the claim in its queue, and show a grant that comes early."""
+        with decoding():
+            session = queued.json()["session"]
+        self.stop_renewing()
+        lease = self.lease = await start_lease(self.transport, session, self._ttl, queued.sent_at)
+        lease.on_change = place.wake
+        await place.wait(lambda: lease.listed or lease.state()[1], until)
+        self.stop_renewing()
+        self.lease = None
+
+    async def _accept(self, reply: Reply) -> Lease:
+        """Returns the lease of a grant, or raises LockLostError if the grant may no longer stand."""
+        with decoding():
+            view = reply.json()
+            if view["state"] != "held":
+                raise ValueError(f"unexpected claim state {view['state']!r}")
+            locks = view["locks"] if self._name is None else [view | {"name": self._name}]
+            self.tokens = {lock["name"]: integer(lock["fencing_token"]) for lock in locks}
+            self.session_id = view["session"]
+        namespace = self.transport.settings.namespace
+        self.hold.grants = frozenset((namespace, self._kind, name, self.id, n) for name, n in self.tokens.items())
+        self.hold.known_at = _clock.now()
+        # After a wait or a retry the grant may be old, and only a keepalive shows that it still stands.
+        is_certain = is_fresh(reply, self._ttl)
+        lease = (self.session or self).lease
+        if self._has_implicit_session or not lease:
+            self.stop_renewing()
+            sent_at = reply.sent_at if is_certain else None
+            lease = self.lease = await start_lease(self.transport, self.session_id, self._ttl, sent_at)
+        elif not is_certain:
+            await renew(self.transport, lease, self._ttl)
+        if not (is_certain or self.hold.grants <= lease.listed):
+            raise LockLostError(f"{self.description} is not held: revoked")
+        if self.initial_value is not None:
+            await self.publish(self.initial_value)
+        if reason := lease.state()[1]:
+            raise LockLostError(f"{self.description} is not held: {reason}")
+        return lease
 
     async def _delete(self, deadline: float | None) -> None:
         if self._own_session:
-            self._own_session.hold.end("released")
             await self._own_session.delete(deadline)
         elif self._may_exist:
             try:
@@ -307,7 +347,11 @@ class ClaimHolder(Holder):
             except HoldfastError as error:
                 if isinstance(error, ProblemError) and error.status in (400, 404):
                     return
-                await asyncio.sleep(OVERDUE)
+                await _clock.sleep_until(_clock.now() + OVERDUE)
+
+
+def _retry_after(error: HoldfastError) -> float:
+    return float(error.problem.get("retry_after_ms") or 0) / 1000 if isinstance(error, ProblemError) else 0
 
 
 def set_fields(exclusive: Iterable[str], shared: Iterable[str]) -> dict[str, Any]:

@@ -2,24 +2,47 @@
 
 import asyncio
 import sys
+from collections.abc import Coroutine
+from typing import Any, TypeVar
 
-__all__ = ["Self", "Timeout", "Unpack", "is_cancelling", "timeout"]
+__all__ = ["Self", "Timeout", "Unpack", "run_callback", "timeout"]
+
+T = TypeVar("T")
+
+
+class CallbackCancelledError(Exception):
+    """A callback has raised CancelledError, although its caller was not cancelled."""
+
 
 if sys.version_info >= (3, 11):
     from asyncio import Timeout, timeout
     from typing import Self, Unpack
 
-    def is_cancelling() -> bool:
-        """Returns whether the current task was cancelled, and not only one that it awaited."""
-        task = asyncio.current_task()
-        return task is not None and task.cancelling() > 0
+    async def run_callback(callback: Coroutine[Any, Any, T]) -> T:
+        """Raises CancelledError only if the current task was cancelled, and not just one that the callback awaited."""
+        try:
+            return await callback
+        except asyncio.CancelledError as error:
+            if (task := asyncio.current_task()) and task.cancelling():
+                raise
+            raise CallbackCancelledError(f"the callback raised {error!r}") from error
 
 else:
     from typing_extensions import Self, Unpack
 
-    def is_cancelling() -> bool:
-        """Python 3.10 does not record it, and a task that ignored its own cancellation would never end."""
-        return True
+    async def run_callback(callback: Coroutine[Any, Any, T]) -> T:
+        """A task does not record its cancellation here, so the callback gets a task of its own."""
+        task = asyncio.create_task(callback)
+        try:
+            await asyncio.wait([task])
+        except asyncio.CancelledError:
+            task.cancel()
+            await asyncio.gather(task, return_exceptions=True)
+            raise
+        try:
+            return task.result()
+        except asyncio.CancelledError as error:
+            raise CallbackCancelledError(f"the callback raised {error!r}") from error
 
     class Timeout:
         def __init__(self, delay: float | None) -> None:

@@ -1,7 +1,7 @@
 """Waits among the threads or tasks of a client. The server knows only sessions, which they may share or not."""
 
 import asyncio
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -18,6 +18,8 @@ class Want:
     locks: dict[Name, dict[str, Any]]
     caller: Caller
     ends_by_itself: bool
+    is_done: Callable[[], bool]
+    """Whether the caller is done with it, even if its release has not begun."""
     is_held: bool = False
     is_held_back: bool = False
     """Whether the server has refused it, or one ahead of it, and so does not know its place."""
@@ -38,7 +40,7 @@ class Want:
 
     def enclosing(self, wants: list["Want"]) -> "Want | None":
         """Returns a conflicting lock whose block cannot end before this wait does."""
-        outer = [it for it in wants if it.is_held and not it.ends_by_itself]
+        outer = [it for it in wants if it.is_held and not it.ends_by_itself and not it.is_done()]
         # The proof is costly, so it comes second.
         return self._conflict(outer) and self._conflict([it for it in outer if self.caller.is_nested_in(it.caller)])
 
@@ -80,6 +82,8 @@ class Want:
             awaited = awaited | more
 
     def owns(self, holder: "Want") -> bool:
+        if holder.is_done():
+            return False
         if self.caller.continues(holder.caller):
             return True
         # To want the same lock is ordinary. A cycle through another one is not, so less evidence is enough there.

@@ -30,6 +30,10 @@ class UnreachableError(HoldfastError):
     retryable = True
 
 
+class TlsFaultError(UnreachableError):
+    """TLS has failed at every endpoint, for a reason that a retry does not change."""
+
+
 class OutcomeUnknownError(HoldfastError):
     """An attempt may have been applied, and no retry gave a definite result."""
 
@@ -40,6 +44,10 @@ class ProtocolError(HoldfastError):
     """The response is not valid for this API. It may come from a proxy or another service."""
 
     applied: Applied = "unknown"
+
+
+class ForeignResponseError(ProtocolError):
+    """No node responded before the deadline, and the last response came from something else."""
 
 
 class ClosedError(HoldfastError):
@@ -116,6 +124,14 @@ def from_problem(problem: Mapping[str, Any]) -> ProblemError:
 
 def has_code(error: BaseException, *codes: str) -> bool:
     return isinstance(error, ProblemError) and error.code in codes
+
+
+def is_outage(error: HoldfastError) -> bool:
+    """Returns whether a call has failed only because the cluster does not serve it now."""
+    cause = error.__cause__ if isinstance(error, OutcomeUnknownError) else error
+    if isinstance(cause, ProblemError):
+        return cause.status >= 500 or (cause.status == 429 and cause.problem.get("retryable") is True)
+    return isinstance(cause, UnreachableError | ForeignResponseError) and not isinstance(cause, TlsFaultError)
 
 
 @contextmanager

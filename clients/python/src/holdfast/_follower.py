@@ -8,7 +8,7 @@ from contextlib import aclosing, closing, suppress
 from pathlib import Path
 from typing import Any, TypedDict
 
-from . import _snapshot
+from . import _clock, _snapshot
 from ._compat import timeout
 from ._errors import ClosedError, ConfigError, HoldfastError, ProblemError, decoding
 from ._health import Probation
@@ -221,9 +221,7 @@ class Follower:
             return reply.json()
 
     async def _until_updated(self, seconds: float) -> None:
-        with suppress(TimeoutError):
-            async with timeout(seconds):
-                await self._updated.wait()
+        await _clock.wait_until(self._updated, _clock.now() + seconds)
 
     def _wants_config(self) -> bool:
         return not (self._report["once"] and self._report["received"])
@@ -243,10 +241,8 @@ class Follower:
         while self._wants_config():
             report = await self._checked_report()
             self._updated.clear()
-            sent, outdated = (
-                spawn(self._send(report, wait, wait + self._transport.settings.deadline)),
-                spawn(self._updated.wait()),
-            )
+            sent = spawn(self._send(report, wait))
+            outdated = spawn(self._updated.wait())
             try:
                 await asyncio.wait([sent, outdated], return_when=asyncio.FIRST_COMPLETED)
             finally:

@@ -6,12 +6,15 @@ from typing import Any, Literal, TypedDict
 from ._claim import ClaimHolder
 from ._holder import Holder, SessionHolder
 from ._lease import Reason
+from ._statement import Statement
 from ._transport import Transport
 from ._values import Guard
 
 
 class Handle:
     _holder: Holder
+    _statement: Statement | None = None
+    """Set by each lookup of the exit method."""
 
     @property
     def held(self) -> bool:

@@ -4,9 +4,15 @@ import asyncio
 import inspect
 from collections.abc import Callable
 
-from ._compat import is_cancelling, timeout
+from ._compat import run_callback, timeout
 
 _TIMEOUT = 5
+
+
+async def _call(health: Callable[[], object]) -> object:
+    # On a thread, so that a check that hangs delays no keepalive.
+    result = await asyncio.to_thread(health)
+    return await result if inspect.isawaitable(result) else result
 
 
 class Probation:
@@ -21,13 +27,8 @@ class Probation:
         """Returns the reason if the program is not healthy."""
         try:
             async with timeout(_TIMEOUT):
-                # On a thread, so that a check that hangs delays no keepalive.
-                result = await asyncio.to_thread(health)
-                if inspect.isawaitable(result):
-                    result = await result
-        except (Exception, asyncio.CancelledError) as error:
-            if isinstance(error, asyncio.CancelledError) and is_cancelling():
-                raise
+                result = await run_callback(_call(health))
+        except Exception as error:
             reason = repr(error)
         else:
             if result is None or result:

@@ -1,21 +1,26 @@
-"""The life cycle that sessions and claims share, and its implementation for sessions."""
+"""The life cycle that sessions and claims share, and its implementation for sessions.
+
+Clean-up belongs to the client. The program only shows that it is done, in ways that nothing can interrupt or block: it
+sets `Hold.is_given_up`, or its `with` statement ends. It then asks for the release, but the sweeper starts that anyway.
+A release is a task of the client, so it goes on if its caller is cancelled.
+"""
 
 import asyncio
 import secrets
 from abc import ABC, abstractmethod
 from collections.abc import Iterable
-from contextlib import suppress
 
 from . import _clock
 from ._caller import Caller
 from ._deadlock import Want
 from ._errors import ClosedError, HoldfastError, InvalidRequestError, LockLostError, ProblemError, decoding, has_code
-from ._keepalive import start_lease
+from ._keepalive import is_fresh, start_lease
 from ._lease import Hold, Lease
 from ._pool import Pool
 from ._settings import client_name
+from ._statement import Statement
 from ._transport import OVERDUE, Transport, log
-from ._wire import Call, integer, millis, path, query
+from ._wire import Call, Reply, integer, millis, path, query
 
 TTL_DEFAULT = 15.0
 BLOCK_GRACE = 5.0
@@ -47,6 +52,8 @@ class Holder(ABC):
         """Set when the client has nothing left to wait for or to delete."""
         self._pool: Pool | None = None
         self._may_exist = False
+        self._statement: Statement | None = None
+        self._releasing: asyncio.Task[HoldfastError | None] | None = None
 
     @abstractmethod
     async def _create(self, caller: Caller) -> None: ...
@@ -58,13 +65,25 @@ class Holder(ABC):
     def is_in_use(self) -> bool:
         return self.is_acquired and not self.is_released
 
+    def is_done(self) -> bool:
+        """Returns whether the program has no more use for this."""
+        return self.hold.is_given_up or bool(self._statement and self._statement.has_ended)
+
+    @property
+    def is_releasing(self) -> bool:
+        return self._releasing is not None and not self._releasing.done()
+
     async def acquire(self, caller: Caller) -> None:
         self.check_process()  # Two processes would repeat the same id, and so both get the grant.
         if self._pool or self.hold.state()[1]:
             raise InvalidRequestError(f"this object for {self.description} has been used; request a new one")
         if self.transport.is_closing:
             raise ClosedError("the client is closed")
+        self._statement = caller.statement
         self._pool = self.transport.pool
+        self._pool.unfinished.add(self)
+        if not self._pool.sweeper or self._pool.sweeper.done():
+            self._pool.sweeper = self._pool.spawn(_sweep(self._pool))
         if not self.session:
             self._pool.holders.add(self)
         self.hold.on_end(self._ended)
@@ -72,12 +91,27 @@ class Holder(ABC):
         try:
             await self._create(caller)
             self.check()
+        except GeneratorExit:  # The coroutine is being closed, and cannot wait.
+            self.hold.is_given_up = True
+            raise
         except BaseException as error:
             await self.abandon()
             if isinstance(error, HoldfastError) and self.transport.is_closing:
                 raise ClosedError("the client is closed") from error
             raise
         self.is_acquired = True
+
+    async def _send_creation(self, call: Call) -> Reply:
+        """Sends a request that may create the resource, and keeps track of whether it has to be deleted."""
+        existed = self._may_exist
+        self._may_exist = True
+        try:
+            reply = await self.transport.send(call)
+        except HoldfastError as error:
+            self._may_exist = existed or error.applied != "no"
+            raise
+        reply.is_repeated |= existed
+        return reply
 
     def check_process(self) -> None:
         if self.hold.is_inherited:
@@ -88,11 +122,47 @@ class Holder(ABC):
         if not left:
             raise LockLostError(f"{self.description} is not held: {reason or 'not acquired'}")
 
-    async def release(self, deadline: float | None = None) -> None:
+    async def release(self) -> None:
+        if self.hold.is_inherited:
+            return
+        releasing = self._begin_release(None)
+        await asyncio.wait([releasing])
+        if releasing.cancelled():
+            raise ClosedError("the client is closed")
+        if error := releasing.result():
+            raise error
+
+    async def abandon(self) -> None:
+        """Releases within a short time, and only logs a failure."""
         if not self.hold.is_inherited:
-            self.is_released = True
-            self.hold.end("released")
-            await self.delete(deadline)
+            await asyncio.wait([self.begin_abandon()])
+
+    def begin_abandon(self) -> asyncio.Task[HoldfastError | None]:
+        def log_failure(releasing: asyncio.Task[HoldfastError | None]) -> None:
+            if not releasing.cancelled() and (error := releasing.result()) and not isinstance(error, ClosedError):
+                log.warning("cannot release %s now: %s", self.description, error)
+
+        releasing = self._begin_release(_clean_up_timeout(self.transport))
+        releasing.add_done_callback(log_failure)
+        return releasing
+
+    def _begin_release(self, deadline: float | None) -> asyncio.Task[HoldfastError | None]:
+        async def release() -> HoldfastError | None:
+            try:
+                await self._release(deadline)
+            except HoldfastError as error:
+                return error
+            return None
+
+        self.is_released = True
+        self.hold.end("released")
+        self.hold.is_given_up = True
+        if not self._releasing or self._releasing.done():
+            self._releasing = self.transport.pool.spawn(release())
+        return self._releasing
+
+    async def _release(self, deadline: float | None) -> None:
+        await self.delete(deadline)
 
     async def delete(self, deadline: float | None) -> None:
         self.stop_renewing()
@@ -101,26 +171,13 @@ class Holder(ABC):
         finally:
             self._finish()
 
-    async def abandon(self) -> None:
-        """Releases within a short time, even if the caller is cancelled, and only logs a failure."""
-
-        async def release() -> None:
-            try:
-                with suppress(ClosedError):
-                    await self.release(_clean_up_timeout(self.transport))
-            except HoldfastError as error:
-                log.warning("cannot release %s now: %s", self.description, error)
-
-        if not self.hold.is_inherited:
-            self.hold.end("released")
-            await asyncio.wait([self.transport.pool.spawn(release())])
-
     async def end_cancelled_block(self) -> None:
         """Keeps the lock delay as for a handle, because a thread or a request that the block has awaited may go on."""
         if not (self.session and self.session.lock_delay) or self.hold.state()[1] == "revoked":
             await self.abandon()
             return
         self.is_block = False
+        self._statement = None
         if self.session.hold.state()[1]:
             self.finished.set()
 
@@ -143,6 +200,7 @@ class Holder(ABC):
         self.finished.set()
         if self._pool:
             self._pool.holders.discard(self)
+            self._pool.unfinished.discard(self)
         if self.session:
             self.session.remove(self)
 
@@ -160,15 +218,10 @@ class SessionHolder(Holder):
             "lock_delay_ms": millis(lock_delay),
         }
 
-    async def release(self, deadline: float | None = None) -> None:
-        if self.hold.is_inherited or self.transport.pool.keeps_sessions:
-            return
-        self.hold.end("released")
-        try:
+    async def _release(self, deadline: float | None) -> None:
+        if not self.transport.pool.keeps_sessions:
             await _wait_for_blocks(self.claims)
-        finally:
-            self.stop_renewing()  # Also if the caller is cancelled.
-        await self.delete(deadline)
+            await self.delete(deadline)
 
     def remove(self, claim: Holder) -> None:
         if ended := self.claims.pop(claim, None):
@@ -185,15 +238,15 @@ class SessionHolder(Holder):
         super()._ended()
 
     async def _create(self, caller: Caller) -> None:
-        self._may_exist = True
-        try:
-            reply = await self.transport.send(Call("PUT", self._path, "id", body=self._body, hedge=OVERDUE))
-        except HoldfastError as error:
-            self._may_exist = error.applied != "no"
-            raise
+        self.hold.attach(await self.open())
+
+    async def open(self) -> Lease:
+        """Creates the session unless it exists, and starts a lease."""
+        reply = await self._send_creation(Call("PUT", self._path, "id", body=self._body, hedge=OVERDUE))
         with decoding():
             ttl = integer(reply.json()["ttl_ms"]) / 1000
-        self.lease = await start_lease(self.transport, self.id, ttl, reply, self.hold)
+        self.lease = await start_lease(self.transport, self.id, ttl, reply.sent_at if is_fresh(reply, ttl) else None)
+        return self.lease
 
     async def _delete(self, deadline: float | None) -> None:
         in_use = [it for it in self.claims if it.is_in_use]
@@ -211,6 +264,14 @@ class SessionHolder(Holder):
             for claim in self.claims:
                 claim._may_exist = False
         self._may_exist = False
+
+
+async def _sweep(pool: Pool) -> None:
+    """Releases what the program is done with, in case its own request for that was interrupted."""
+    while pool.unfinished:
+        await _clock.sleep_until(_clock.now() + _clock.SLICE)
+        for holder in [it for it in pool.unfinished if it.is_done() and not it.is_releasing]:
+            holder.begin_abandon()
 
 
 async def close(transport: Transport) -> None:

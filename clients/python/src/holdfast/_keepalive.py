@@ -5,8 +5,8 @@ import math
 from typing import Any
 
 from . import _clock
-from ._errors import HoldfastError, ProblemError, ProtocolError, decoding, has_code
-from ._lease import Grant, Hold, Lease
+from ._errors import ForeignResponseError, HoldfastError, ProblemError, ProtocolError, decoding, has_code
+from ._lease import Grant, Lease
 from ._transport import HEDGE_DELAY, IN_FLIGHT_MAX, Transport
 from ._wire import Call, Reply, integer, path
 
@@ -105,15 +105,13 @@ class Renewer:
             self.schedule(lease, due_at)
 
 
-async def start_lease(transport: Transport, session: str, ttl: float, created: Reply, owner: Hold) -> Lease:
-    """Starts renewing a session. After a retry or a long wait, only a keepalive shows when it was last renewed."""
-    sent_at = created.sent_at
-    listed = set(owner.grants)
-    if not is_fresh(created, ttl):
+async def start_lease(transport: Transport, session: str, ttl: float, sent_at: float | None) -> Lease:
+    """Starts renewing a session. Unless a request that was sent at a known time has renewed it, a keepalive does."""
+    listed: set[Grant] = set()
+    if sent_at is None:
         sent_at, listed = await keepalive(transport, session, ttl)
     lease = Lease(ttl, sent_at, session)
-    owner.attach(lease)
-    lease.renew(sent_at, listed)
+    lease.listed = listed
     pool = transport.pool
     pool.renewer = pool.renewer or Renewer(transport)
     pool.renewer.schedule(lease, sent_at + lease.period)
@@ -156,10 +154,10 @@ def _call(transport: Transport, target: str, ttl: float, *, is_persistent: bool)
 
 
 def _is_rejection(error: HoldfastError) -> bool:
-    """Returns whether something has responded that does not serve this request."""
+    """Returns whether a node has responded, and does not serve this request."""
     if isinstance(error, ProblemError):
         return error.code == "overloaded" or (error.status < 500 and error.status != 401)
-    return isinstance(error, ProtocolError)
+    return isinstance(error, ProtocolError) and not isinstance(error, ForeignResponseError)
 
 
 def _grants(view: dict[str, Any]) -> set[Grant]:

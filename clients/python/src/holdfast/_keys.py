@@ -1,9 +1,9 @@
 """The keys of a live config, between its watch and its snapshots."""
 
 import asyncio
-import time
 from collections.abc import Callable, Sequence
 
+from . import _clock
 from ._snapshot import ConfigSnapshot
 from ._values import Item, WatchEvent
 
@@ -31,7 +31,7 @@ class Keys:
                 self._items.pop(change.key, None)
         if self._timer:
             return
-        if (pause := self._pause_ends_at - time.monotonic()) > 0:
+        if (pause := self._pause_ends_at - _clock.monotonic()) > 0:
             self._timer = asyncio.get_running_loop().call_later(pause, self._publish)
         else:
             self._publish()
@@ -44,7 +44,7 @@ class Keys:
 
     def _publish(self) -> None:
         self._timer = None
-        began = time.monotonic()
+        began = _clock.monotonic()
         self._deliver(ConfigSnapshot(self._prefixes, self._revision, self._items.values(), None))
-        ended = time.monotonic()
+        ended = _clock.monotonic()
         self._pause_ends_at = ended + _PAUSE_FACTOR * (ended - began)

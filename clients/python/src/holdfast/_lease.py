@@ -3,7 +3,7 @@
 The server ends a session no earlier than one TTL after it received the last acknowledged keepalive. A lease that
 counts from when that keepalive was sent therefore ends first, whatever the network delay.
 
-Any thread may read a lease. Only the client's event loop changes it.
+Any thread may read a lease, and needs no lock for that. Only the client's event loop renews it or signals its end.
 """
 
 import math
@@ -11,7 +11,7 @@ import os
 from collections.abc import Callable
 from typing import Literal
 
-from . import _clock, _threads
+from . import _clock
 
 Reason = Literal["deadline", "session-ended", "revoked", "released", "closed", "forked"]
 Grant = tuple[str, str, str, str, int]
@@ -28,28 +28,34 @@ class Lease:
         self._usable = ttl * 0.99 - 0.01  # Allows for clock drift, and for the delay between a check and an action.
         self.expires_at = sent_at + self._usable
         self.holds: set[Hold] = set()
+        self.listed: set[Grant] = set()
+        """The grants in the last response to a keepalive."""
+        self.on_change: Callable[[], object] = lambda: None
         self._reason: Reason | None = None
-        # The clock is read under the mutex, so that no renewal can undo an expiry that a reader has seen.
-        self._mutex = _threads.mutex()
 
     def state(self) -> tuple[float, Reason | None]:
         """Returns the remaining time, or else the reason for the end."""
-        with self._mutex:
-            left = self.expires_at - _clock.now()
-            return (left, None) if left > 0 and not self._reason else (0, self._reason or "deadline")
+        current = _clock.now()
+        left = self.expires_at - current
+        if left <= 0:
+            # Recorded, so that a renewal on another thread cannot undo an expiry that this one has seen.
+            self._reason = self._reason or "deadline"
+        return (0, self._reason) if self._reason else (left, None)
 
     def renew(self, sent_at: float, listed: set[Grant]) -> None:
         """Records an acknowledged keepalive. One that was sent before a grant says nothing about that grant."""
         for hold in [hold for hold in self.holds if hold.known_at <= sent_at and not hold.grants <= listed]:
             hold.end("revoked")
-        with self._mutex:
-            if _clock.now() < self.expires_at:
-                self.expires_at = max(self.expires_at, sent_at + self._usable)
+        if not self.state()[1]:
+            self.expires_at = max(self.expires_at, sent_at + self._usable)
+        self.listed = listed
+        self.on_change()
 
     def end(self, reason: Reason) -> None:
         self._reason = self.state()[1] or reason
         for hold in list(self.holds):
             hold.end(self._reason)
+        self.on_change()
 
 
 class Hold:
@@ -59,6 +65,8 @@ class Hold:
         self.grants: frozenset[Grant] = frozenset()
         self.known_at = 0.0
         self.ends_at = math.inf
+        self.is_given_up = False
+        """Any thread may set this. The client then releases the resource, even if nothing else asks it to."""
         self._pid = os.getpid()
         self._lease: Lease | None = None
         self._reason: Reason | None = None
@@ -76,13 +84,15 @@ class Hold:
             lease.holds.add(self)
 
     def state(self) -> tuple[float, Reason | None]:
-        if self.is_inherited:  # First, because the fork may have copied the lease's mutex while it was locked.
+        if self.is_inherited:
             return 0, self._reason or "forked"
         left, reason = self._lease.state() if self._lease else (0, None)
         if reason := self._reason or reason:
             return 0, reason
         allowed = self.ends_at - _clock.now()
-        return (min(left, allowed), None) if allowed > 0 else (0, "deadline")
+        if allowed <= 0:
+            return 0, "deadline"
+        return (0, "released") if self.is_given_up else (min(left, allowed), None)
 
     def on_end(self, callback: Callable[[], object]) -> None:
         if self._reason:

@@ -4,17 +4,20 @@ import asyncio
 import inspect
 import os
 import threading
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import Any, TypeVar, overload
+from typing import TYPE_CHECKING, TypeVar, overload
 
-from ._compat import Self, is_cancelling
+from ._compat import Self, run_callback
 from ._errors import ClosedError, ConfigError, HoldfastError, InvalidRequestError
 from ._exit import ON_EXIT, crash, watch_exit, watch_forked_exit
 from ._follower import ConfigOptions, Follower
 from ._snapshot import ConfigSnapshot
 from ._transport import Transport, log
+
+if TYPE_CHECKING:
+    from ._runner import Runner
 
 T = TypeVar("T")
 
@@ -60,17 +63,17 @@ class AsyncLiveConfig(_Live):
             await self.close()
             raise
 
+    async def _offer(self, config: ConfigSnapshot) -> None:
+        if inspect.isawaitable(result := self._on_change(config)):
+            await result
+        self._current = config
+
     async def _apply(self, config: ConfigSnapshot) -> Exception | None:
+        error = None
         try:
-            if inspect.isawaitable(result := self._on_change(config)):
-                await result
-            self._current, error = config, None
+            await run_callback(self._offer(config))
         except Exception as cause:
             error = cause
-        except asyncio.CancelledError as cause:
-            if is_cancelling():
-                raise
-            error = ConfigError(f"on_change raised {cause!r}")
         await self._follower.settle(config, error)
         return error
 
@@ -91,10 +94,13 @@ class AsyncLiveConfig(_Live):
 class LiveConfig(_Live):
     """Config that is read without a request. After its first call, the callback runs on a thread of its own."""
 
-    def _start(self, run: Callable[[Callable[[], Awaitable[Any]]], Any]) -> Self:
+    def _start(self, runner: "Runner") -> Self:
         if inspect.iscoroutinefunction(self._on_change):
             raise InvalidRequestError("a coroutine function as on_change needs AsyncClient")
-        self._run, self._followers, self._is_closed = run, {os.getpid(): self._follower}, False
+        self._run = runner.run
+        self._clean_up = runner.clean_up
+        self._followers = {os.getpid(): self._follower}
+        self._is_closed = False
         try:
             self._apply_first(None)
         except BaseException:
@@ -154,7 +160,7 @@ class LiveConfig(_Live):
         ON_EXIT.pop(self, None)
         if follower := self._followers.get(os.getpid()):
             with suppress(ClosedError):
-                self._run(partial(follower.close, crash()))
+                self._clean_up(partial(follower.close, crash()))
 
     def __enter__(self) -> Self:
         return self

@@ -7,12 +7,15 @@ drop the connections to a frozen node without breaking the requests in flight, n
 import asyncio
 import ssl
 from collections import defaultdict
-from collections.abc import Awaitable, Callable, Coroutine
+from collections.abc import Awaitable, Callable, Coroutine, Hashable
 from typing import TYPE_CHECKING, Any, TypeVar
 
 import httpx
 
 from ._deadlock import Want
+from ._line import Line
+from ._pace import Pace
+from ._settings import Route
 
 if TYPE_CHECKING:
     from ._holder import Holder
@@ -21,8 +24,6 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 _IDLE_MAX = 128
-_STARTS_MAX = 4
-_CHECKS_MAX = 4
 _LIMITS = httpx.Limits(max_connections=1, keepalive_expiry=30)
 
 
@@ -32,19 +33,22 @@ class Pool:
     def __init__(self, *, is_closed: bool) -> None:
         self.is_closed = is_closed
         self.hedge_turn = asyncio.Lock()
-        self.check_turn = asyncio.Semaphore(_CHECKS_MAX)
-        """Bounds the checks of waiting claims, which would otherwise leave no CPU time for the handoffs."""
+        self.paces: defaultdict[str, Pace] = defaultdict(Pace)
+        """One for each method, so that a release does not wait behind a burst of acquires."""
+        self.lines: dict[Hashable, Line] = {}
         self.held: set[Want] = set()
         self.holders: set[Holder] = set()
         """The sessions, and the claims with a session of their own."""
+        self.unfinished: set[Holder] = set()
+        """All sessions and claims, from the start of their acquire."""
+        self.sweeper: asyncio.Task[None] | None = None
         self.keeps_sessions = False
         """Whether a close has left the sessions to expire."""
         self.closer: asyncio.Task[None] | None = None
         self.renewer: Renewer | None = None
         self.on_close: dict[object, Callable[[], Awaitable[None]]] = {}
         """Ends the live configs."""
-        self._starts: defaultdict[str, asyncio.Semaphore] = defaultdict(lambda: asyncio.Semaphore(_STARTS_MAX))
-        self._idle: defaultdict[str, list[httpx.AsyncHTTPTransport]] = defaultdict(list)
+        self._idle: defaultdict[Route, list[httpx.AsyncHTTPTransport]] = defaultdict(list)
         self._open: set[httpx.AsyncHTTPTransport] = set()
         self._context: ssl.SSLContext | None = None
         self._tasks: set[asyncio.Task[Any]] = set()
@@ -57,29 +61,20 @@ class Pool:
         task.add_done_callback(self._tasks.discard)
         return task
 
-    async def start_turn(self, method: str) -> None:
-        """Lets a few requests start in each turn of the event loop.
-
-        A renewal needs dozens of turns, and each would take seconds if it had a step of thousands of requests.
-        Each method has its own queue, so that a release does not wait behind a burst of acquires.
-        """
-        async with self._starts[method]:
-            await asyncio.sleep(0)
-
-    def take(self, endpoint: str, context: ssl.SSLContext) -> httpx.AsyncHTTPTransport:
+    def take(self, route: Route, context: ssl.SSLContext) -> httpx.AsyncHTTPTransport:
         if context is not self._context:
             self.clear()
             self._context = context
-        idle = self._idle[endpoint]
-        connection = idle.pop() if idle else httpx.AsyncHTTPTransport(verify=context, limits=_LIMITS)
+        idle = self._idle[route]
+        connection = idle.pop() if idle else httpx.AsyncHTTPTransport(verify=context, proxy=route.proxy, limits=_LIMITS)
         self._open.add(connection)
         return connection
 
-    def put_back(self, endpoint: str, context: ssl.SSLContext, connection: httpx.AsyncHTTPTransport) -> None:
-        if self.is_closed or context is not self._context or len(self._idle[endpoint]) >= _IDLE_MAX:
+    def put_back(self, route: Route, context: ssl.SSLContext, connection: httpx.AsyncHTTPTransport) -> None:
+        if self.is_closed or context is not self._context or len(self._idle[route]) >= _IDLE_MAX:
             self.drop(connection)
         else:
-            self._idle[endpoint].append(connection)
+            self._idle[route].append(connection)
 
     def drop(self, connection: httpx.AsyncHTTPTransport) -> None:
         if connection in self._open:

@@ -4,6 +4,7 @@ import os
 import socket
 import sys
 from collections.abc import Sequence
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, TypedDict
 
@@ -41,8 +42,19 @@ class ClientOptions(TypedDict, total=False):
     """Deprecated, and without effect: all requests go to the endpoints."""
 
 
+@dataclass(frozen=True)
+class Route:
+    """An endpoint, and the HTTP proxy through which it is reached."""
+
+    endpoint: str
+    proxy: httpx.URL | None = None
+
+    def __str__(self) -> str:
+        return f"{self.endpoint} through {self.proxy.netloc.decode()}" if self.proxy else self.endpoint
+
+
 class Settings:
-    """Checked settings. The environment and the pod directory count only if `endpoints` is None."""
+    """Checked settings. The HOLDFAST_* variables and the pod directory count only if `endpoints` is None."""
 
     def __init__(self, endpoints: str | Sequence[str] | None, options: ClientOptions) -> None:
         if unknown := options.keys() - ClientOptions.__optional_keys__:
@@ -75,6 +87,9 @@ class Settings:
             raise SetupError(f"no endpoint: pass one, set HOLDFAST_ENDPOINT, or mount the volume at {POD_DIR}")
         secure = [endpoint for endpoint in self.endpoints if endpoint.startswith("https:")]
         self.tls = Tls(ca, cert, key, is_used=bool(secure))
+        self.routes = [Route(endpoint) for endpoint in self.endpoints]
+        if proxy := _proxy():
+            self.routes += [Route(endpoint, proxy) for endpoint in secure if not _is_exempt(endpoint)]
 
         self.token: Token | None = None
         if token_file:
@@ -95,6 +110,22 @@ def _with_environment(given: dict[str, Any]) -> dict[str, Any]:
     if "token" in given:
         found.pop("token_file", None)
     return found | given
+
+
+def _proxy() -> httpx.URL | None:
+    """Other programs share the variable, so a value that is not an HTTP proxy is no error."""
+    text = os.environ.get("HTTPS_PROXY") or os.environ.get("https_proxy") or ""
+    try:
+        url = httpx.URL(text if "://" in text else f"http://{text}")
+    except (httpx.InvalidURL, ValueError):
+        return None
+    return url if url.scheme == "http" and url.host and 0 <= (url.port or 0) < 65536 else None
+
+
+def _is_exempt(endpoint: str) -> bool:
+    text = os.environ.get("NO_PROXY") or os.environ.get("no_proxy") or ""
+    entries = filter(None, map(str.strip, text.lower().split(",")))
+    return any(entry == "*" or httpx.URL(endpoint).host.endswith(entry) for entry in entries)
 
 
 def _find_pod() -> tuple[Path | None, str | None]:

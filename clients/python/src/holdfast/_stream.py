@@ -1,6 +1,5 @@
 """An event stream that resumes on any endpoint, without gaps or duplicates."""
 
-import asyncio
 import json
 import re
 from collections.abc import AsyncGenerator
@@ -11,6 +10,7 @@ from typing import Any
 from . import _clock, _compat
 from ._attempt import NETWORK_ERRORS
 from ._errors import (
+    ForeignResponseError,
     HoldfastError,
     InvalidRequestError,
     ProblemError,
@@ -47,6 +47,11 @@ def _split(position: str | None) -> tuple[str, int]:
     return match[1], int(match[2])
 
 
+def is_transient(error: HoldfastError) -> bool:
+    """Returns whether an established watch goes on after this error."""
+    return error.retryable or isinstance(error, ForeignResponseError) or has_code(error, "outcome-unknown")
+
+
 class Stream:
     def __init__(
         self, transport: Transport, path: str, subject: dict[str, Any], start: dict[str, Any], after: str | None = None
@@ -76,14 +81,14 @@ class Stream:
             except HoldfastError as error:
                 if has_worked and has_code(error, "unauthenticated") and settings.credential_can_change:
                     expires_at = expires_at or _clock.now() + settings.deadline
-                elif not (has_worked or reply) or not (error.retryable or has_code(error, "outcome-unknown")):
+                elif not (has_worked or reply) or not is_transient(error):
                     raise
                 elif has_worked:
                     expires_at = None
                 if expires_at and _clock.now() >= expires_at:
                     raise
                 log.debug("the watch reconnects: %s", error)
-            await asyncio.sleep(backoff(failures))
+            await _clock.sleep_until(_clock.now() + backoff(failures))
             failures += 1
 
     async def _open(self) -> Reply:

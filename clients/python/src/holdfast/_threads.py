@@ -3,9 +3,11 @@
 An event loop in a greenlet would be visible to the whole program, and any busy greenlet would stop its keepalives.
 """
 
+import importlib
 import sys
 import threading
 from collections.abc import Callable
+from functools import partial
 from typing import Any
 
 NAME = "holdfast"
@@ -16,9 +18,16 @@ def _monkey() -> Any:
     return monkey if monkey and monkey.is_anything_patched() else None
 
 
-def mutex() -> "threading.Lock":
-    """Returns a lock for sections that never block."""
-    return monkey.get_original("_thread", "allocate_lock")() if (monkey := _monkey()) else threading.Lock()
+def _gevent() -> Any:
+    """Returns gevent if the program's threads are its greenlets."""
+    return sys.modules["gevent"] if (monkey := _monkey()) and monkey.is_module_patched("threading") else None
+
+
+def locked() -> "threading.Lock":
+    """Returns a lock that is already acquired."""
+    lock = monkey.get_original("_thread", "allocate_lock")() if (monkey := _monkey()) else threading.Lock()
+    lock.acquire()
+    return lock
 
 
 def start(work: Callable[[], object]) -> None:
@@ -28,15 +37,26 @@ def start(work: Callable[[], object]) -> None:
         threading.Thread(target=work, name=NAME, daemon=True).start()
 
 
-def setter(event: threading.Event) -> Callable[[], object]:
-    """Returns a function by which any thread can set an event on which this thread waits."""
-    if not (_monkey() and _monkey().is_module_patched("threading")):
-        return event.set
-    gevent = sys.modules["gevent"]
-    loop = gevent.get_hub().loop
-    return lambda: loop.run_callback_threadsafe(gevent.spawn, event.set)
+def can_wait() -> bool:
+    """Returns False in the hub of gevent, and once the interpreter has stopped its daemon threads."""
+    if sys.is_finalizing():
+        return False
+    return not (gevent := _gevent()) or gevent.getcurrent() is not gevent.get_hub()
 
 
-def wait(event: threading.Event) -> None:
-    while not event.wait(60):  # Without a timer, gevent would report that it has nothing to wait for.
-        pass
+class Signal:
+    """Wakes the thread that has created it. An interrupted wait on a `threading.Event` could block its `set`."""
+
+    set: Callable[[], object]
+    """Any thread may call this, but only once."""
+    wait: Callable[[float], bool]
+
+    def __init__(self) -> None:
+        if gevent := _gevent():
+            event = importlib.import_module("gevent.event").Event()
+            self.set = partial(gevent.get_hub().loop.run_callback_threadsafe, event.set)
+            self.wait = event.wait
+        else:
+            lock = locked()
+            self.set = lock.release
+            self.wait = partial(lock.acquire, True)

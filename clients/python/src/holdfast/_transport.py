@@ -6,13 +6,22 @@ import random
 
 from . import _clock
 from ._attempt import Failure, attempt
-from ._errors import ClosedError, HoldfastError, OutcomeUnknownError, ProblemError, UnreachableError, has_code
+from ._errors import (
+    ClosedError,
+    ForeignResponseError,
+    HoldfastError,
+    OutcomeUnknownError,
+    ProblemError,
+    TlsFaultError,
+    UnreachableError,
+    has_code,
+)
 from ._pool import Pool
 from ._settings import Settings
 from ._wire import Call, Reply, path
 
 HEDGE_DELAY = 0.25
-"""The delay before a keepalive, the check of a claim or the start of a watch is hedged."""
+"""The delay before a keepalive or the start of a watch is hedged."""
 OVERDUE = 1.0
 """The delay before a write to a session or claim is hedged."""
 _HEDGE_SPACING = 0.02
@@ -58,7 +67,7 @@ class Transport:
         """Makes the next call start on a new connection, and at another endpoint if there is one."""
         self.pool.clear()
         if self.current == endpoint:
-            self.current = (endpoint + 1) % len(self.settings.endpoints)
+            self.current = (endpoint + 1) % len(self.settings.routes)
 
 
 class _Attempts:
@@ -66,8 +75,8 @@ class _Attempts:
 
     def __init__(self, transport: Transport, call: Call) -> None:
         self.transport, self.call, self.pool = transport, call, transport.pool
-        self.endpoints = len(transport.settings.endpoints)
-        self.started_at = _clock.now()
+        self.endpoints = len(transport.settings.routes)
+        self.wait_ends_at = _clock.now() + call.wait
         self.in_flight: dict[asyncio.Task[Reply | Failure], int] = {}
         self.hedge_due: asyncio.Task[None] | None = None
         self.next = transport.current
@@ -77,24 +86,22 @@ class _Attempts:
 
     async def run(self) -> Reply:
         call = self.call
-        call.expires_at = (
-            self.started_at + (call.deadline or self.transport.settings.deadline) + min(call.wait, OVERDUE)
-        )
+        expires_at = self.wait_ends_at + (call.deadline or self.transport.settings.deadline)
         try:
             await self._wait_for_turn()
-            while (left := call.expires_at - _clock.now()) > 0 and not self.pool.is_closed:
+            while _clock.now() < expires_at and not self.pool.is_closed:
                 if not self.in_flight or (self.hedge_due and self.hedge_due.done()):
                     self._start()
                 if call.hedge and not self.hedge_due and len(self.in_flight) < IN_FLIGHT_MAX:
-                    self.hedge_due = self.pool.spawn(self._hedge_trigger())
+                    self.hedge_due = self.pool.spawn(self._hedge_trigger(call.hedge))
                 awaited: list[asyncio.Task[object]] = [*self.in_flight, *filter(None, [self.hedge_due])]
-                await asyncio.wait(awaited, timeout=min(left, _clock.SLICE), return_when=asyncio.FIRST_COMPLETED)
-                for task in [task for task in self.in_flight if task.done() and not task.cancelled()]:
+                await _clock.wait(awaited, expires_at)
+                for task in [task for task in self.in_flight if task.done()]:
                     if reply := self._finish(task):
                         return reply
                 if not self.in_flight:
                     self._cancel_hedge()
-                    if (resume_at := _clock.now() + self._pause()) >= call.expires_at:
+                    if (resume_at := _clock.now() + self._pause()) >= expires_at:
                         break
                     await _clock.sleep_until(resume_at)
                     await self._wait_for_turn()
@@ -112,23 +119,26 @@ class _Attempts:
 
     async def _wait_for_turn(self) -> None:
         if not self.call.is_persistent:
-            await self.pool.start_turn(self.call.method)
+            await self.pool.paces[self.call.method].turn()
+
+    def _remaining_wait(self) -> float:
+        return max(self.wait_ends_at - _clock.now(), 0)
 
     def _start(self) -> None:
-        if callable(self.call.hedge) and len(self.in_flight) % 2:
-            # The check has just succeeded there. Every second hedge moves on, because a node may only serve reads.
-            self.next = self.transport.current
-        elif self.in_flight:
+        if self.in_flight:
             self.pool.clear()
         self._cancel_hedge()
-        wait = max(self.call.wait - int(_clock.now() - self.started_at), 0)
-        task = self.pool.spawn(attempt(self.transport.settings, self.pool, self.call, self.next, wait))
+        settings = self.transport.settings
+        task = self.pool.spawn(attempt(settings, self.pool, self.call, self.next, self._remaining_wait()))
         self.in_flight[task] = self.next
         self.next = (self.next + 1) % self.endpoints
 
-    async def _hedge_trigger(self) -> None:
-        hedge = self.call.hedge
-        await (hedge(self.call) if callable(hedge) else asyncio.sleep(hedge or 0))
+    async def _hedge_trigger(self, delay: float) -> None:
+        received_bytes = self.call.received_bytes
+        await asyncio.sleep(self._remaining_wait() + delay)
+        while received_bytes < self.call.received_bytes:
+            received_bytes = self.call.received_bytes
+            await asyncio.sleep(delay)
         if not self.call.is_persistent:  # Renewals are few, and cannot wait behind hundreds of other calls.
             async with self.pool.hedge_turn:
                 await asyncio.sleep(_HEDGE_SPACING)
@@ -143,7 +153,11 @@ class _Attempts:
             self.pool.drop(reply.connection)
 
     def _finish(self, task: asyncio.Task[Reply | Failure]) -> Reply | None:
-        endpoint, result = self.in_flight.pop(task), task.result()
+        endpoint = self.in_flight.pop(task)
+        if task.cancelled():
+            self.is_uncertain = True
+            return None
+        result = task.result()
         if isinstance(result, Reply):
             self.transport.current = endpoint
             result.is_repeated = self.is_uncertain or bool(self.in_flight)
@@ -160,6 +174,7 @@ class _Attempts:
         self.failures += 1
         self.tls_faults = self.tls_faults + 1 if result.is_tls_fault else 0
         if self.tls_faults >= max(self.endpoints, 3) and not (self.call.is_persistent or self.in_flight):
+            result.error = TlsFaultError(str(result.error))
             raise self._give_up()
         if result.is_throttled:
             self.next = endpoint
@@ -174,10 +189,10 @@ class _Attempts:
             return 0
         pause = self.last.retry_after * random.uniform(1, 1.25) or backoff(rounds)
         # A lease has no time for a long pause.
-        return min(pause, self.call.hedge) if self.call.is_persistent and isinstance(self.call.hedge, float) else pause
+        return min(pause, self.call.hedge) if self.call.is_persistent and self.call.hedge else pause
 
     def _give_up(self) -> HoldfastError:
-        if not self.is_uncertain or self.call.replay == "read":
+        if not self.is_uncertain or self.call.replay == "read" or isinstance(self.last.error, ForeignResponseError):
             return self.last.error
         error = OutcomeUnknownError(f"the request may have been applied: {self.last.error}")
         error.__cause__ = self.last.error

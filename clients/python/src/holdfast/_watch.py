@@ -8,7 +8,7 @@ from typing import Generic, TypeVar
 from ._compat import Self
 from ._errors import ClosedError, CompactedError, HistoryChangedError, HoldfastError, decoding
 from ._pool import Pool, cancel
-from ._stream import Stream
+from ._stream import Stream, is_transient
 from ._transport import Transport
 from ._values import Change, Item, Leader, WatchEvent
 
@@ -102,7 +102,7 @@ async def leaders(
                         try:
                             current, is_stale = [await read()], False
                         except HoldfastError as error:
-                            if not error.retryable:
+                            if not is_transient(error):
                                 raise
                             continue  # The next progress event repeats the read.
                         yield event.position, current if current != last else []

@@ -4,7 +4,7 @@ import base64
 import json
 import math
 import re
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any, Literal
 from urllib.parse import quote, urlencode
@@ -28,8 +28,8 @@ class Call:
     body: bytes | dict[str, Any] | None = None
     wait: float = 0
     """How long the server may hold the request, as in a lock wait."""
-    hedge: float | Callable[["Call"], Awaitable[None]] | None = None
-    """The delay before a further attempt starts while others are in flight, or a check that returns when one should."""
+    hedge: float | None = None
+    """The time after the wait at which a further attempt starts while others are in flight."""
     attempt_timeout: float | None = None
     deadline: float | None = None
     is_persistent: bool = False
@@ -37,8 +37,8 @@ class Call:
     has_fallback: bool = False
     """Whether overload ends the call, because the caller has another request that the node must accept."""
     is_stream: bool = False
-    expires_at: float = 0
-    """Set by the transport. A check that sees a wait make progress moves it forward."""
+    received_bytes: int = 0
+    """Grows while a response is arriving."""
 
 
 @dataclass
