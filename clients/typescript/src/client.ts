@@ -14,6 +14,7 @@ import type { CallSite, Claim } from "./locks/claim.js";
 import { LockContext } from "./locks/context.js";
 import { LeadershipHandle, LockHandle, LockSetHandle, runBlock } from "./locks/handles.js";
 import { DEFAULT_TTL_MS } from "./locks/lease.js";
+import { callSite } from "./locks/nesting.js";
 import { electionRequest, leaderOf, observe } from "./locks/observe.js";
 import { closeLeases, openLease, SessionHandle } from "./locks/session.js";
 import { electionTarget, lockSetTarget, lockTarget, MODE_OPTIONS } from "./locks/target.js";
@@ -53,14 +54,14 @@ export class Client implements AsyncDisposable {
   /** Runs work under a lock, and returns its result. It throws a `LockLostError` if the lock was lost meanwhile. */
   async withLock<Result>(name: string, ...block: Block<locks.LockOptions, locks.Lock, Result>): Promise<Result> {
     const [options, work] = splitBlock(block);
-    const claim = await this.#lock(name, options, { origin: new Error(), hasCallback: true });
+    const claim = await this.#lock(name, options, callSite({ hasCallback: true }));
     return await runBlock(claim, new LockHandle(claim), work);
   }
 
   /** Acquires a lock, for `await using` or an explicit `release`. */
   async lock(name: string, options: locks.LockOptions = {}): Promise<locks.Lock> {
     refuseWork(arguments.length, "withLock");
-    return new LockHandle(await this.#lock(name, options, { origin: new Error(), hasCallback: false }));
+    return new LockHandle(await this.#lock(name, options, callSite({ hasCallback: false })));
   }
 
   /** Like `withLock`, for several locks that are granted together. */
@@ -69,13 +70,13 @@ export class Client implements AsyncDisposable {
     ...block: Block<locks.AcquireOptions, locks.LockSet, Result>
   ): Promise<Result> {
     const [options, work] = splitBlock(block);
-    const claim = await this.#lockSet(members, options, { origin: new Error(), hasCallback: true });
+    const claim = await this.#lockSet(members, options, callSite({ hasCallback: true }));
     return await runBlock(claim, new LockSetHandle(claim), work);
   }
 
   async lockSet(members: readonly locks.LockSetMember[], options: locks.AcquireOptions = {}): Promise<locks.LockSet> {
     refuseWork(arguments.length, "withLockSet");
-    return new LockSetHandle(await this.#lockSet(members, options, { origin: new Error(), hasCallback: false }));
+    return new LockSetHandle(await this.#lockSet(members, options, callSite({ hasCallback: false })));
   }
 
   /** Like `withLock`, for the leadership of an election. */
@@ -84,14 +85,14 @@ export class Client implements AsyncDisposable {
     ...block: Block<locks.CampaignOptions, locks.Leadership, Result>
   ): Promise<Result> {
     const [options, work] = splitBlock(block);
-    const [claim, leadership] = await this.#campaign(name, options, { origin: new Error(), hasCallback: true });
+    const [claim, leadership] = await this.#campaign(name, options, callSite({ hasCallback: true }));
     return await runBlock(claim, leadership, work);
   }
 
   /** Waits until this process leads an election. */
   async campaign(name: string, options: locks.CampaignOptions = {}): Promise<locks.Leadership> {
     refuseWork(arguments.length, "withLeadership");
-    const [, leadership] = await this.#campaign(name, options, { origin: new Error(), hasCallback: false });
+    const [, leadership] = await this.#campaign(name, options, callSite({ hasCallback: false }));
     return leadership;
   }
 

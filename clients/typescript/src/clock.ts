@@ -1,31 +1,32 @@
 /** The clock of leases, and timers on it. Times are in milliseconds. */
 
 import os from "node:os";
-import { performance } from "node:perf_hooks";
-import timers from "node:timers";
 
-// The fake timers of a program's tests replace the globals, and would stop the renewals.
-const { setTimeout, clearTimeout } = timers;
+import { startTimer } from "./timer.js";
 
-const TIMEOUT_MAX_MS = 2 ** 31 - 1;
 const WALL_JUMP_MS = 5;
 
 let bootOffset = -Infinity;
 let wallOffset = -Infinity;
 
+/** The fake timers of a program's tests replace `performance.now` and `process.hrtime`, but not this. */
+function monotonic(): number {
+  return process.uptime() * 1000;
+}
+
 /** Returns a time that never goes back, and that counts a suspend. */
 export function now(): number {
   // Only on Linux does Node's monotonic clock stop in a suspend. There, the uptime is CLOCK_BOOTTIME.
   if (process.platform !== "linux") {
-    return performance.now();
+    return monotonic();
   }
   // The uptime is a file, so it is read only after the wall clock has jumped, as it does in a suspend.
-  const wall = Date.now() - performance.now();
+  const wall = Date.now() - monotonic();
   if (Math.abs(wall - wallOffset) > WALL_JUMP_MS) {
     wallOffset = wall;
-    bootOffset = Math.max(bootOffset, os.uptime() * 1000 - performance.now());
+    bootOffset = Math.max(bootOffset, os.uptime() * 1000 - monotonic());
   }
-  return performance.now() + bootOffset;
+  return monotonic() + bootOffset;
 }
 
 export type Cancel = () => void;
@@ -39,16 +40,12 @@ export const BACKGROUND: TimerOptions = { background: true };
 
 /** Calls `action` at a time, which may be infinite, and never before it. */
 export function at(time: number, action: () => void, options: TimerOptions = {}): Cancel {
-  let timer: NodeJS.Timeout;
+  let cancel: Cancel;
   function arm(): void {
-    const delay = Math.min(Math.max(Math.ceil(time - now()), 0), TIMEOUT_MAX_MS);
-    timer = setTimeout(() => (now() < time ? arm() : action()), delay);
-    if (options.background) {
-      timer.unref();
-    }
+    cancel = startTimer(time - now(), () => (now() < time ? arm() : action()), !options.background);
   }
   arm();
-  return () => clearTimeout(timer);
+  return () => cancel();
 }
 
 /** Waits until a promise has settled, but not beyond a time. */

@@ -98,6 +98,9 @@ export class UnavailableError extends HoldfastError {
   override readonly name = "UnavailableError";
 }
 
+/** Every endpoint has a fault that a retry will hardly mend, such as an unknown CA. To a program, it is its base class. */
+export class MisconfiguredError extends UnavailableError {}
+
 /** The call's signal was aborted. `cause` is its reason. */
 export class AbortError extends HoldfastError {
   protected static override readonly code = "aborted";

@@ -11,10 +11,6 @@ export class Limiter {
     this.#max = max;
   }
 
-  get isIdle(): boolean {
-    return this.#running === 0;
-  }
-
   /** Returns a function that ends the turn and is safe to repeat, or nothing if the time or a signal came first. */
   turn(until: number, signals: Signals, options?: TimerOptions): Promise<Cancel | undefined> {
     if (this.#running < this.#max) {

@@ -8,6 +8,7 @@ import type { ClientOptions } from "./api/client.js";
 import { checkOptions, label } from "./arguments.js";
 import { parseToken, readText, tlsContext, tokenFromFile } from "./http/credentials.js";
 import type { EndpointSettings } from "./http/endpoint.js";
+import { proxyFor } from "./http/proxy.js";
 
 const POD_DIR = "/var/run/secrets/holdfast.dev";
 const DEFAULT_PORT = 7700;
@@ -51,7 +52,8 @@ export function resolveSettings(given: ClientOptions): Settings {
     timeoutMs: options.timeoutMs ?? 30_000,
     attemptTimeoutMs: options.attemptTimeoutMs ?? 5_000,
     // In a task of its own, so that a handler that throws cannot stop a renewal or a release halfway.
-    warn: (message) => queueMicrotask(() => onWarning(message)),
+    // Jest's fake timers would hold back `queueMicrotask`.
+    warn: (message) => void Promise.resolve(message).then(onWarning),
   };
 }
 
@@ -110,7 +112,15 @@ function resolveEndpoints(options: ClientOptions, usesPod: boolean): EndpointSet
   const scheme = (caFile ?? certFile ?? serverName) === undefined ? "http" : "https";
   const urls = options.endpoints.map((text) => parseEndpoint(text, scheme));
   const tls = urls.some((url) => url.protocol === "https:") ? tlsContext({ caFile, certFile, keyFile }) : undefined;
-  return urls.map((url) => ({ url, tls, serverName, token: tokenFor(url, options, usesPod) }));
+  const direct = urls.map((url) => ({
+    url,
+    tls,
+    serverName,
+    token: tokenFor(url, options, usesPod),
+    proxy: undefined,
+  }));
+  const proxied = direct.map((endpoint) => ({ ...endpoint, proxy: proxyFor(endpoint.url) }));
+  return [...direct, ...proxied.filter(({ proxy }) => proxy !== undefined)];
 }
 
 function tokenFor(url: URL, options: ClientOptions, usesPod: boolean): (() => string) | undefined {

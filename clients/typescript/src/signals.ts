@@ -97,12 +97,6 @@ export function pollOnRead(signal: AbortSignal, poll: () => void, onThrow?: () =
       throw signal.reason;
     }
   }
-  // In newer versions of Node, `AbortSignal.any` reads this field instead of `aborted`.
-  const field = Object.getOwnPropertySymbols(signal).find((symbol) => symbol.description === "kAborted");
-  if (field !== undefined) {
-    let value: unknown = Reflect.get(signal, field);
-    Object.defineProperty(signal, field, { get: () => afterPoll(() => value), set: (next: unknown) => (value = next) });
-  }
   return Object.defineProperties(signal, {
     aborted: { get: getter("aborted"), configurable: true },
     reason: { get: getter("reason"), configurable: true },

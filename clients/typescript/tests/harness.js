@@ -4,9 +4,11 @@ import { execFile, spawn } from "node:child_process";
 import { randomInt } from "node:crypto";
 import { once } from "node:events";
 import { mkdtempSync, rmSync } from "node:fs";
+import http from "node:http";
 import net from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import { text } from "node:stream/consumers";
 import { setTimeout as sleep } from "node:timers/promises";
 import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
@@ -63,7 +65,7 @@ export function blockEventLoop(ms) {
   Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, ms);
 }
 
-async function listen(server) {
+export async function listen(server) {
   await once(server.listen(0, "127.0.0.1"), "listening");
   return server.address().port;
 }
@@ -121,6 +123,29 @@ class Node {
     const proxy = new Proxy(this.port);
     proxy.endpoint = this.endpoint.replace(/\d+$/, await listen(proxy.server));
     return proxy;
+  }
+
+  /** Starts an HTTP proxy. It responds itself, with a page, if `intercept(request)` resolves to a status. */
+  async ingress(intercept = () => undefined) {
+    const requests = [];
+    const server = http.createServer(async (request, response) => {
+      const { method, url: path, headers } = request;
+      const body = await text(request).catch(() => "");
+      requests.push({ method, path, headers, body });
+      const status = await intercept(requests.at(-1));
+      if (status !== undefined) {
+        response.writeHead(status).end("<html>");
+        return;
+      }
+      const forwarded = http.request(this.endpoint, { method, path, headers, agent: false }, (reply) =>
+        reply.pipe(response.writeHead(reply.statusCode, reply.headers)),
+      );
+      forwarded.on("error", () => response.destroy());
+      response.on("close", () => forwarded.destroy());
+      forwarded.end(body);
+    });
+    server.on("connection", (socket) => socket.unref());
+    return { endpoint: `http://127.0.0.1:${await listen(server.unref())}`, requests };
   }
 }
 

@@ -16,12 +16,49 @@ test("a burst of writes and of waiters uses a bounded number of connections", as
   const order = [];
   const rival = await node.client(t).lock("popular");
   const waiters = all(300, (index) => client.withLock("popular", () => order.push(index)));
-  await eventually(async () => (await node.api("locks/popular")).queue.length >= 32);
+  await eventually(async () => (await node.api("locks/popular")).queue.length === 300);
   await assert.rejects(client.lock("popular", { waitMs: 100 }), { name: "WaitTimeoutError" });
   await rival.release();
   await waiters;
   assert(proxy.peakConnections <= 2 * 64, `${proxy.peakConnections} connections`);
   assert(order.every((index, position) => index < position + 32));
+});
+
+test("each of many waiters keeps its place ahead of a later client", async (t) => {
+  const client = node.client(t);
+  const rival = await node.client(t).lock("crowded");
+  const queue = async () => (await node.api("locks/crowded")).queue.map(({ claim }) => claim);
+  const ttlMs = 5_000;
+  const tokens = all(80, () => client.withLock("crowded", { ttlMs }, ({ token }) => token));
+  await eventually(async () => (await queue()).length === 80);
+  const latecomer = node.client(t).withLock("crowded", ({ token }) => token);
+  await eventually(async () => (await queue()).length === 81);
+  const before = await queue();
+  // Every session needs a renewal during this wait.
+  await assert.rejects(client.lock("crowded", { waitMs: ttlMs + 1_000 }), { name: "WaitTimeoutError" });
+  assert.deepEqual(await queue(), before);
+  await rival.release();
+  assert(Math.max(...(await tokens)) < (await latecomer));
+});
+
+test("waiters are served without a keepalive if their claims arrive in another order", async (t) => {
+  const rival = await node.client(t).lock("reordered");
+  let claims = 0;
+  let letPass;
+  const mayPass = new Promise((resolve) => (letPass = resolve));
+  const ingress = await node.ingress(async ({ method }) => {
+    claims += Number(method === "PUT");
+    if (method === "PUT" && claims <= 24) {
+      await mayPass;
+    }
+  });
+  const client = node.client(t, { endpoints: [ingress.endpoint] });
+  const waiters = all(80, () => client.withLock("reordered", { ttlMs: 3_600_000 }, () => undefined));
+  await eventually(async () => (await node.api("locks/reordered")).queue.length >= 8);
+  letPass();
+  await eventually(async () => (await node.api("locks/reordered")).queue.length === 80);
+  await rival.release();
+  await waiters;
 });
 
 test("thousands of waiters in one session leave it time to be renewed", async (t) => {

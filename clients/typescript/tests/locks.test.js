@@ -124,14 +124,18 @@ test("cancelled work keeps its lock until it has ended", async (t) => {
   });
 });
 
-test("a wait can outlast the hour of one request", async (t) => {
-  const rival = await node.client(t).lock("long");
-  const proxy = await node.proxy();
-  const waiting = node.client(t, { endpoints: [proxy.endpoint] }).lock("long", { waitMs: 2 ** 33 });
-  await eventually(async () => (await status("long")).queue.length === 1);
-  assert.match(proxy.sent, /"wait_ms":3600000,"keep_waiting":true/);
-  await rival.release();
-  await (await waiting).release();
+test("holds and waits can be longer than a timer of Node", async (t) => {
+  const warnings = [];
+  process.on("warning", (warning) => warnings.push(warning));
+  const days30 = 30 * 86_400_000;
+  const client = node.client(t);
+  const lock = await client.lock("monthly", { minHoldMs: days30, maxHoldMs: days30, waitMs: days30 });
+  await client.put("monthly", "done", { guard: lock });
+  await lock.release();
+  const error = await client.lock("monthly", { minHoldMs: days30 }).catch((error) => error);
+  assert(error instanceof LockHeldError);
+  assert(error.problem.hold.remaining_ms > 2 ** 31, JSON.stringify(error.problem));
+  assert.deepEqual(warnings, []);
 });
 
 test("closing waits for the end of an `await using` scope", async (t) => {

@@ -123,14 +123,6 @@ test("a response from another cluster ends the locks before their next renewal",
   await eventually(() => lock.reason === "session-ended");
 });
 
-test("a program's fake timers do not stop the renewals", async (t) => {
-  const client = node.client(t);
-  const real = globalThis.setTimeout;
-  globalThis.setTimeout = () => ({ unref() {} });
-  await client.withLock("faked", () => undefined).finally(() => (globalThis.setTimeout = real));
-  await client.withLock("faked", { ttlMs: 2_000 }, () => sleep(2_500));
-});
-
 test("a rejected guard ends the lock before the next keepalive", async (t) => {
   const client = node.client(t);
   const work = async ({ token, guard }) => {

@@ -131,3 +131,20 @@ test("a wait whose session is ended under it says so", async (t) => {
   await waiting;
   assert.equal(session.signal.aborted, true);
 });
+
+test("a reader inside a reader passes a waiting writer, also deep in its block and without a signal", async (t) => {
+  const client = node.client(t);
+  const session = await client.session();
+  const reader = { session, shared: true, waitMs: 20_000 };
+  async function descend(depth) {
+    await client.get("any");
+    return depth === 0 ? await client.withLock("tree", reader, () => "read") : await descend(depth - 1);
+  }
+  let writer;
+  const result = await client.withLock("tree", reader, () => {
+    writer = client.withLock("tree", { session }, () => undefined);
+    return descend(30);
+  });
+  assert.equal(result, "read");
+  await writer;
+});

@@ -4,7 +4,7 @@ import { test } from "node:test";
 
 import * as imported from "holdfast-client";
 
-import { eventually, startNode, startProgram } from "./harness.js";
+import { eventually, start, startNode, startProgram } from "./harness.js";
 
 const node = await startNode();
 
@@ -53,4 +53,37 @@ test("require gives the same classes as import, where Node can", () => {
   const required = createRequire(import.meta.url)("holdfast-client");
   assert.deepEqual(Object.keys(required).sort(), Object.keys(imported));
   assert.equal(required.HoldfastError === imported.HoldfastError, process.features.require_module === true);
+});
+
+test("a block does not turn on the hooks that slow down every promise", async () => {
+  const source = `
+    import { executionAsyncId } from "node:async_hooks";
+    await client.withLock("hooks", async () => {
+      // With the hooks, each continuation has an id of its own.
+      const ids = [await 0, executionAsyncId(), await 0, executionAsyncId()];
+      console.log(ids[1] === ids[3]);
+    });`;
+  const program = startProgram(source, node.env);
+  assert.deepEqual([await program.exited, program.output], [0, "true\n"]);
+});
+
+test("fake timers stop no renewal, even if they are there before the client loads", async () => {
+  const source = `
+    import { syncBuiltinESMExports } from "node:module";
+    import timers from "node:timers";
+    // What the fake timers of Jest, Vitest and node:test replace.
+    const never = () => ({ ref() {}, unref() {} });
+    for (const name of ["setTimeout", "setInterval", "setImmediate"]) globalThis[name] = timers[name] = never;
+    globalThis.queueMicrotask = never;
+    Date.now = performance.now = () => 0;
+    process.hrtime = Object.assign(() => [0, 0], { bigint: () => 0n });
+    syncBuiltinESMExports();
+    const { Client } = await import("holdfast-client");
+    await new Client().withLock("faked", { ttlMs: 3_000 }, async ({ guard }) => {
+      const other = new Client();
+      console.log(await other.lock("faked", { waitMs: 4_000 }).catch((error) => error.name));
+      await other.put("faked", "1", { guard });
+    });`;
+  const program = start(process.execPath, ["--input-type=module", "--eval", source], { env: node.env });
+  assert.deepEqual([await program.exited, program.output], [0, "WaitTimeoutError\n"]);
 });

@@ -1,14 +1,15 @@
 import assert from "node:assert/strict";
-import { once } from "node:events";
 import { copyFileSync, readFileSync, writeFileSync } from "node:fs";
 import http from "node:http";
+import net from "node:net";
 import { join } from "node:path";
+import { pipeline } from "node:stream";
 import { test } from "node:test";
 import { inspect } from "node:util";
 
 import { Client } from "holdfast-client";
 
-import { scratch, startNode, startProgram } from "./harness.js";
+import { listen, scratch, startNode, startProgram } from "./harness.js";
 
 const [node, other, open] = await Promise.all([startNode({ secure: true }), startNode({ secure: true }), startNode()]);
 const token = (await node.cli("access", "token", "create", "pod", "--role", "user")).trim();
@@ -107,13 +108,9 @@ test("unusable settings are named at once, without their secrets", () => {
   }
 });
 
-test("a wrong endpoint fails before the timeout, also for a wait without a limit", { timeout: 20_000 }, async (t) => {
-  const server = http.createServer((request, response) => response.end("<html>"));
-  await once(server.listen(0, "127.0.0.1"), "listening");
-  const foreign = `127.0.0.1:${server.address().port}`;
+test("a wrong setting ends even a wait without a limit", { timeout: 20_000 }, async (t) => {
   const caFile = caOf(node);
   const cases = [
-    [{ endpoints: [foreign] }, /not from a Holdfast node/],
     [{ endpoints: [node.endpoint] }, /certificate/],
     [{ endpoints: [node.endpoint], caFile, serverName: "wrong.example" }, /wrong\.example/],
     [{ endpoints: [`127.0.0.1:${open.port}`], caFile }, /does not speak TLS/],
@@ -121,8 +118,69 @@ test("a wrong endpoint fails before the timeout, also for a wait without a limit
   for (const [options, message] of cases) {
     await assert.rejects(node.client(t, options).lock("a"), { name: "UnavailableError", message });
   }
-  server.closeAllConnections();
-  await new Promise((resolve) => server.close(resolve));
-  const refused = node.client(t, { endpoints: [foreign], timeoutMs: 300 }).lock("a");
-  await assert.rejects(refused, { code: "unavailable", applied: "no", message: /ECONNREFUSED/ });
+});
+
+/** Starts a proxy that connects every tunnel to the node, or with another `status` none. With 0, it is silent. */
+async function startTunnels(status = 200) {
+  const requests = [];
+  const server = http.createServer().on("connect", ({ url, headers }, socket) => {
+    requests.push([url, headers["proxy-authorization"]]);
+    socket.unref().on("error", () => undefined);
+    if (status !== 0) {
+      socket.write(`HTTP/1.1 ${status} Any\r\n\r\n`);
+    }
+    if (status === 200) {
+      pipeline(socket, net.connect(node.port, "127.0.0.1").unref(), socket, () => undefined);
+    }
+  });
+  return { address: `127.0.0.1:${await listen(server.unref())}`, requests };
+}
+
+/** Runs a program whose endpoint is out of reach without a proxy, and returns what it prints. */
+async function behindProxy(variables, options = {}) {
+  const wall = await node.proxy();
+  wall.mode = "refuse";
+  const source = `
+    const proxied = new Client(${JSON.stringify(options)});
+    const work = () => proxied.put("proxied", "1").then(() => "served");
+    console.log(await proxied.withLock("proxied", { waitMs: 0 }, work).catch((error) => error.message));`;
+  const program = startProgram(source, { ...node.env, HOLDFAST_ENDPOINT: wall.endpoint, ...variables });
+  assert.equal(await program.exited, 0, program.output);
+  return { output: program.output, authority: new URL(wall.endpoint).host };
+}
+
+test("HTTPS_PROXY is a second way to each endpoint", async () => {
+  const { address, requests } = await startTunnels();
+  const { output, authority } = await behindProxy({
+    HTTPS_PROXY: `http://me:p%40ss@${address}`,
+    NO_PROXY: "a.example",
+  });
+  assert.equal(output, "served\n");
+  assert.deepEqual(requests[0], [authority, `Basic ${Buffer.from("me:p@ss").toString("base64")}`]);
+  assert.equal((await behindProxy({ https_proxy: address })).output, "served\n");
+  const untrusted = await behindProxy({ HTTPS_PROXY: address, HOLDFAST_CA_FILE: caOf(other) }, { timeoutMs: 4_000 });
+  assert.match(untrusted.output, /through the proxy \S+ .*certificate/);
+});
+
+test("a proxy gets nothing that is exempt, plain, or reached directly", async () => {
+  const { address, requests } = await startTunnels();
+  const plain = await open.proxy();
+  plain.mode = "refuse";
+  for (const variables of [{ NO_PROXY: "a, 0.0.1" }, { no_proxy: "*" }, { HOLDFAST_ENDPOINT: plain.endpoint }]) {
+    const { output } = await behindProxy({ HTTPS_PROXY: address, ...variables }, { timeoutMs: 300 });
+    assert.match(output, /cannot reach the cluster/);
+  }
+  assert.equal((await behindProxy({ HTTPS_PROXY: address, HOLDFAST_ENDPOINT: node.endpoint })).output, "served\n");
+  assert.deepEqual(requests, []);
+});
+
+test("a proxy that fails is named without its password, and does not keep the process alive", async () => {
+  for (const [status, cause] of [
+    [407, "the proxy has responded with HTTP 407"],
+    [0, "no response"],
+  ]) {
+    const { address } = await startTunnels(status);
+    const { output } = await behindProxy({ HTTPS_PROXY: `me:secret@${address}` }, { timeoutMs: 2_000 });
+    assert(output.includes(`through the proxy ${address}: ${cause}`) && !output.includes("secret"), output);
+  }
 });

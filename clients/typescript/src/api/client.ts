@@ -1,6 +1,6 @@
 /**
  * Without `endpoints`, each setting that is not given comes from its `HOLDFAST_*` variable, or else from the pod's
- * volume. With `endpoints`, only `name` does.
+ * volume. With `endpoints`, only `name` does. `HTTPS_PROXY` and `NO_PROXY` apply in both cases.
  */
 export interface ClientOptions {
   /** URLs, or `host:port`, which means HTTPS if there is a TLS setting. All must lead to one cluster. */

@@ -42,7 +42,7 @@ export interface LockMode {
 }
 
 export interface LockOptions extends AcquireOptions, LockMode {
-  /** No other claim is granted until this long after the grant, even if the holder ends. */
+  /** No other claim is granted until this long after the grant, even if the holder ends. At most 30 days. */
   minHoldMs?: number | undefined;
   /** The lock counts as lost this long after the grant. */
   maxHoldMs?: number | undefined;

@@ -1,7 +1,14 @@
 /** One call with its failover, hedging and retries (C2, C3). Every request that it gets must be safe to repeat. */
 
 import { at, BACKGROUND, type Cancel, now } from "../clock.js";
-import { type Applied, fromCancellation, fromProblem, type Problem, UnavailableError } from "../errors.js";
+import {
+  type Applied,
+  fromCancellation,
+  fromProblem,
+  MisconfiguredError,
+  type Problem,
+  UnavailableError,
+} from "../errors.js";
 import { firstAborted, onAbort, type Signals, throwIfAborted } from "../signals.js";
 import type { Endpoint, Failure, Reply, Request } from "./endpoint.js";
 import { problemOf } from "./replies.js";
@@ -14,9 +21,11 @@ const IN_FLIGHT_MAX = 12;
 const BUSY_CALLS = 16;
 /** A call that the node keeps waiting leaves its lane after this time. */
 const LANE_WAIT_MS = 250;
+/** A node sends these before it has read the request, and so without its headers. */
+const URL_TOO_LONG = [414, 431];
 const ROUND_MIN = 3;
 const PAUSE_FIRST_MS = 50;
-const PAUSE_MAX_MS = 1_000;
+export const PAUSE_MAX_MS = 1_000;
 
 export interface Policy {
   signals?: Signals;
@@ -26,10 +35,8 @@ export interface Policy {
   veto?: (() => unknown) | undefined;
   /** Replaces the client's timeout. */
   deadline?: number | undefined;
-  /** The time until which the node may keep the request waiting. The timeouts begin then. */
+  /** The time until which the node may keep the request waiting. The timeouts and the hedge delay begin then. */
   waitUntil?: number | undefined;
-  /** The longest part of that wait for which one attempt asks. */
-  attemptWaitMaxMs?: number;
   hedgeMs?: number | undefined;
   pauseMaxMs?: number;
   /** Overrides, for some codes, whether an error is retried. */
@@ -55,7 +62,6 @@ export class Call {
   #latest: Attempt | undefined;
   #failed = 0;
   #problem: Problem | undefined;
-  #hasConnected = false;
   #mayBeApplied = false;
   #cancelNext: Cancel | undefined;
   #settle: ((outcome: Reply | Error) => void) | undefined;
@@ -90,13 +96,13 @@ export class Call {
     return outcome;
   }
 
-  get isUnderWay(): boolean {
+  get #isUnderWay(): boolean {
     return this.#settle !== undefined;
   }
 
   /** Starts a further attempt on a new connection. The earlier ones stay in flight. */
-  repeat(endpoint: Endpoint): void {
-    if (this.isUnderWay) {
+  #repeat(endpoint: Endpoint): void {
+    if (this.#isUnderWay) {
       endpoint.closeIdleConnections();
       this.#launch(endpoint);
     }
@@ -104,15 +110,10 @@ export class Call {
 
   #start(deadline: number, resolve: (outcome: Reply | Error) => void): void {
     const { signals = [] } = this.#policy;
-    const { timeoutMs } = this.#transport.settings;
     const cancels = [
       onAbort(signals, (reason) => this.#cancel(reason)),
       at(deadline, () => this.#giveUp(), this.#policy),
     ];
-    if (this.#policy.deadline === undefined && this.#policy.waitUntil !== undefined) {
-      // A wrong endpoint must not look like a lock that is held.
-      cancels.push(at(now() + timeoutMs, () => this.#giveUpUnlessConnected(), this.#policy));
-    }
     this.#settle = (outcome) => {
       this.#settle = undefined;
       this.#cancelNext?.();
@@ -130,15 +131,16 @@ export class Call {
     if (aborted !== undefined || reason !== undefined) {
       this.#cancel(reason);
     }
-    return this.isUnderWay;
+    return this.#isUnderWay;
   }
 
   #launch(endpoint: Endpoint): void {
     if (!this.#mayGoOn()) {
       return;
     }
-    const { lane, waitUntil = 0, attemptWaitMaxMs = Infinity, background = false } = this.#policy;
-    const inFlightMax = lane !== undefined && this.#transport.calls > BUSY_CALLS ? 2 : IN_FLIGHT_MAX;
+    const { lane, waitUntil, background = false } = this.#policy;
+    const isOneOfMany = (lane ?? waitUntil) !== undefined && this.#transport.calls > BUSY_CALLS;
+    const inFlightMax = isOneOfMany ? 2 : IN_FLIGHT_MAX;
     // The newest give way, so that the oldest can still get a slow response.
     this.#inFlight.slice(inFlightMax - 1).forEach((newer) => this.#abandon(newer));
     const destroy = endpoint.attempt(this.#request, {
@@ -150,7 +152,7 @@ export class Call {
     });
     const attempt: Attempt = { endpoint, isSent: false, destroy };
     this.#inFlight.push(attempt);
-    this.#allowTime(attempt, Math.min(Math.max(waitUntil - now(), 0), attemptWaitMaxMs));
+    this.#allowTime(attempt, Math.max((waitUntil ?? 0) - now(), 0));
   }
 
   /** Starts the timeout and the hedge delay. A response that is arriving starts them again, so that no copy competes with it. */
@@ -167,16 +169,15 @@ export class Call {
       this.#policy,
     );
     this.#latest = attempt;
-    this.#scheduleNext(attempt.endpoint, this.#policy.hedgeMs ?? Infinity);
+    this.#scheduleNext(attempt.endpoint, waitMs + (this.#policy.hedgeMs ?? Infinity));
   }
 
   #scheduleNext(previous: Endpoint, delayMs: number): void {
     this.#cancelNext?.();
-    this.#cancelNext = at(now() + delayMs, () => this.repeat(this.#transport.after(previous)), this.#policy);
+    this.#cancelNext = at(now() + delayMs, () => this.#repeat(this.#transport.after(previous)), this.#policy);
   }
 
   #onConnected(attempt: Attempt): void {
-    this.#hasConnected = true;
     attempt.isSent = this.#mayGoOn();
   }
 
@@ -206,8 +207,8 @@ export class Call {
     const isSuccess = reply.status < 300 && reply.headers["cluster-id"] !== undefined;
     const problem = isSuccess ? undefined : problemOf(reply);
     if (!isSuccess && problem === undefined) {
-      const isPermanent = reply.status < 500 && reply.status !== 408 && reply.status !== 429;
-      const cause = [414, 431].includes(reply.status) ? "the URL is too long" : "it is not from a Holdfast node";
+      const isPermanent = URL_TOO_LONG.includes(reply.status);
+      const cause = isPermanent ? "the URL is too long" : "it is not from a Holdfast node";
       this.#onFailure(attempt, { message: `HTTP ${reply.status}: ${cause}`, isPermanent });
       return;
     }
@@ -245,9 +246,9 @@ export class Call {
     this.#failed += 1;
     const rounds = this.#failed / Math.max(this.#transport.endpoints.length, ROUND_MIN);
     if (!Number.isInteger(rounds)) {
-      this.repeat(this.#transport.after(attempt.endpoint));
+      this.#repeat(this.#transport.after(attempt.endpoint));
     } else if (rounds === 1 && this.#isMisconfigured()) {
-      this.#giveUp();
+      this.#giveUp(MisconfiguredError);
     } else {
       const backoffMs = Math.min(PAUSE_FIRST_MS * 2 ** (rounds - 1), PAUSE_MAX_MS) * (0.5 + Math.random() / 2);
       this.#scheduleNext(attempt.endpoint, Math.min(retryAfterMs ?? backoffMs, this.#policy.pauseMaxMs ?? Infinity));
@@ -268,13 +269,7 @@ export class Call {
     this.#settle?.(fromCancellation(reason, this.#applied()));
   }
 
-  #giveUpUnlessConnected(): void {
-    if (!this.#hasConnected) {
-      this.#giveUp();
-    }
-  }
-
-  #giveUp(): void {
+  #giveUp(kind: typeof UnavailableError = UnavailableError): void {
     const applied = this.#applied();
     if (this.#problem !== undefined) {
       this.#settle?.(fromProblem(this.#problem, applied));
@@ -282,6 +277,6 @@ export class Call {
     }
     const tried = new Set([...this.#failures.keys(), ...this.#inFlight.map((attempt) => attempt.endpoint)]);
     const causes = [...tried].map((each) => `${String(each)}: ${this.#failures.get(each)?.message ?? "no response"}`);
-    this.#settle?.(new UnavailableError(`cannot reach the cluster: ${causes.join("; ")}`, { applied }));
+    this.#settle?.(new kind(`cannot reach the cluster: ${causes.join("; ")}`, { applied }));
   }
 }

@@ -2,21 +2,16 @@
 
 import http, { type IncomingHttpHeaders, type IncomingMessage } from "node:http";
 import https from "node:https";
-import { isIP } from "node:net";
-import { checkServerIdentity, connect, type SecureContext, type TLSSocket } from "node:tls";
 
 import { now } from "../clock.js";
 import { describe } from "../errors.js";
+import { agentFor, type ConnectionSettings, type RequestOptions } from "./agents.js";
+import { hostOf } from "./proxy.js";
 
-/** Idle connections do not keep the process alive. A node closes them after 120 s. */
-const POOL = { keepAlive: true, timeout: 50_000, maxFreeSockets: 64 };
 const CONNECTION_ERRORS = ["ECONNRESET", "EPIPE", "ETIMEDOUT"];
 
-export interface EndpointSettings {
-  url: URL;
+export interface EndpointSettings extends ConnectionSettings {
   token: (() => string) | undefined;
-  tls: (() => SecureContext) | undefined;
-  serverName: string | undefined;
 }
 
 export interface Request {
@@ -54,7 +49,7 @@ export interface AttemptHooks {
   background: boolean;
   /** Called once there is a connection. If it ends the attempt, nothing is sent. */
   onConnected(): void;
-  /** Called for each part of a response that takes a while. */
+  /** Called for each part of a node's response that takes a while. */
   onProgress(): void;
   onReply(reply: Reply): void;
   onFailure(failure: Failure): void;
@@ -62,21 +57,19 @@ export interface AttemptHooks {
 
 export class Endpoint {
   readonly #settings: EndpointSettings;
-  readonly #host: string;
   readonly #isSecure: boolean;
   readonly #agent: http.Agent;
 
   constructor(settings: EndpointSettings) {
     this.#settings = settings;
-    this.#host = settings.url.hostname.replace(/^\[|\]$/g, "");
     this.#isSecure = settings.url.protocol === "https:";
-    this.#agent = this.#isSecure
-      ? new SecureAgent(settings.serverName ?? this.#host, settings.tls)
-      : new http.Agent(POOL);
+    this.#agent = agentFor(settings);
   }
 
   toString(): string {
-    return this.#settings.url.href.replace(/\/$/, "");
+    const { url, proxy } = this.#settings;
+    // The proxy's URL can have a password.
+    return url.href.replace(/\/$/, "") + (proxy === undefined ? "" : ` through the proxy ${proxy.host}`);
   }
 
   /** Makes the next attempt connect again. Behind a Service, that can reach another node. */
@@ -86,8 +79,10 @@ export class Endpoint {
 
   /** Starts an attempt, and returns a function that ends it. It can report further failures after its outcome. */
   attempt(request: Request, hooks: AttemptHooks): () => void {
-    const outgoing = this.#open(request);
+    const tunnel = this.#settings.proxy && new AbortController();
+    const outgoing = this.#open(request, tunnel?.signal);
     const sentAt = now();
+    let hasSocket = false;
     let isInHandshake = false;
     function onConnected(): void {
       isInHandshake = false;
@@ -101,10 +96,12 @@ export class Endpoint {
         isInHandshake && /wrong version number|packet length/.test(error.message)
           ? "it does not speak TLS"
           : describe(error);
-      hooks.onFailure({ message, isPermanent: isTlsFault || code.startsWith("HPE_") });
+      // Without a socket, the error is the proxy's.
+      hooks.onFailure({ message, isPermanent: hasSocket && (isTlsFault || code.startsWith("HPE_")) });
     }
     outgoing.on("error", fail);
     outgoing.on("socket", (socket) => {
+      hasSocket = true;
       if (hooks.background) {
         socket.unref();
       }
@@ -112,6 +109,7 @@ export class Endpoint {
       if (outgoing.reusedSocket) {
         onConnected();
       } else if (this.#isSecure) {
+        isInHandshake = tunnel !== undefined;
         socket.once("connect", () => (isInHandshake = true));
         socket.prependOnceListener("secureConnect", onConnected);
       } else {
@@ -139,56 +137,37 @@ export class Endpoint {
       const chunks: Buffer[] = [];
       stream.on("data", (chunk: Buffer) => {
         chunks.push(chunk);
-        if (!stream.complete) {
+        if (!stream.complete && stream.headers["cluster-id"] !== undefined) {
           hooks.onProgress();
         }
       });
       stream.on("end", () => hooks.onReply({ ...head, body: Buffer.concat(chunks) }));
     });
-    return () => outgoing.destroy();
+    return () => {
+      outgoing.destroy();
+      tunnel?.abort(null);
+    };
   }
 
-  #open(request: Request): http.ClientRequest {
+  #open(request: Request, tunnelSignal: AbortSignal | undefined): http.ClientRequest {
     const { url, token } = this.#settings;
     const headers = {
       ...request.headers,
       authorization: token && `Bearer ${token()}`,
       ...(request.json && { "content-type": "application/json" }),
       // A proxy that decodes the path could otherwise turn this into another request.
-      "holdfast-path": request.path.includes("%2F") ? request.path : undefined,
+      "holdfast-path": request.path.includes("%") ? request.path : undefined,
     };
-    const options = {
+    const options: RequestOptions = {
       agent: this.#agent,
-      host: this.#host,
+      tunnelSignal,
+      host: hostOf(url),
       port: url.port,
       method: request.method,
       path: url.pathname.replace(/\/+$/, "") + request.path + queryString(request.query ?? {}),
       headers: Object.fromEntries(Object.entries(headers).filter(([, value]) => value !== undefined)),
     };
     return this.#isSecure ? https.request(options) : http.request(options);
-  }
-}
-
-/** Reads the CA and the client certificate for each new connection. */
-class SecureAgent extends https.Agent {
-  readonly #name: string;
-  readonly #context: EndpointSettings["tls"];
-
-  constructor(name: string, context: EndpointSettings["tls"]) {
-    super(POOL);
-    this.#name = name;
-    this.#context = context;
-  }
-
-  override createConnection(options: http.ClientRequestArgs): TLSSocket {
-    return connect({
-      host: options.host ?? undefined,
-      port: Number(options.port),
-      servername: isIP(this.#name) === 0 ? this.#name : undefined,
-      checkServerIdentity: (_, certificate) => checkServerIdentity(this.#name, certificate),
-      rejectUnauthorized: true,
-      secureContext: this.#context?.(),
-    }).setNoDelay();
   }
 }
 

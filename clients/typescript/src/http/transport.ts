@@ -16,7 +16,6 @@ export class Transport {
     store: new Limiter(64),
     claims: new Limiter(64),
     deletions: new Limiter(32),
-    probes: new Limiter(16),
   };
   /** The number of calls under way. */
   calls = 0;

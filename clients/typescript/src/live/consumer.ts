@@ -43,9 +43,10 @@ export class Consumer {
 
   /** The node waits up to `waitMs` for another release. */
   async report(policy: Policy, waitMs: number = 0): Promise<Schemas["Assignment"]> {
-    const body = { ...this.#report, wait_ms: waitMs };
-    const request = { method: "POST", path: this.#transport.path("consumers"), json: () => body } as const;
-    const waiting = { waitUntil: now() + waitMs, hedgeMs: waitMs + HEDGE_MS };
-    return bodyOf(await this.#transport.send(request, { ...policy, ...waiting }), "Assignment");
+    const report = this.#report;
+    const waitUntil = now() + waitMs;
+    const json = (): Report => ({ ...report, wait_ms: Math.max(Math.round(waitUntil - now()), 0) });
+    const request = { method: "POST", path: this.#transport.path("consumers"), json } as const;
+    return bodyOf(await this.#transport.send(request, { ...policy, waitUntil, hedgeMs: HEDGE_MS }), "Assignment");
   }
 }

@@ -10,19 +10,17 @@ import {
   SessionEndedError,
   WaitTimeoutError,
 } from "../errors.js";
-import type { Policy } from "../http/call.js";
-import { Limiter } from "../limiter.js";
 import { type Signals, throwIfAborted } from "../signals.js";
 import type { CallSite, Claim } from "./claim.js";
 import type { LockContext } from "./context.js";
 import { DEFAULT_TTL_MS, type Lease } from "./lease.js";
 import { type OwnLocks, ownLocks, placeOf, warnIfNested } from "./nesting.js";
+import { outlastOutage } from "./outage.js";
 import type { Waiter } from "./queue.js";
 import { type ClaimPlan, ClaimRequest } from "./request.js";
 import { openLease, SessionHandle } from "./session.js";
-import { blockers, describeTarget, keyOf, type Target } from "./target.js";
+import { blockers, describeTarget, type Target } from "./target.js";
 
-const WAITS_PER_LOCK_MAX = 32;
 /** The lock in the way may be any of the session, so the end of a cycle is found by trying, at growing intervals. */
 const DEADLOCK_FIRST_RETRY_MS = 15;
 const DEADLOCK_RETRY_MS = 1_000;
@@ -55,7 +53,7 @@ export async function acquire(
   }
   const cancelWarning = waitMs === 0 ? undefined : warnIfNested(context, target, plan.caller, own);
   try {
-    return await context.track(lease ? inSharedSession(context, plan, lease, own) : inLine(context, plan));
+    return await context.track(lease ? inSharedSession(context, plan, lease, own) : inOwnSession(context, plan));
   } catch (error) {
     // A stack has ten frames, which from the place of the error would not reach the program.
     Error.captureStackTrace(error as Error);
@@ -76,42 +74,26 @@ function hasTimeLeft(plan: ClaimPlan): boolean {
   return now() < (plan.waitUntil ?? 0);
 }
 
-/** Each waiting request needs a connection, so further callers for the same lock wait in this process. */
-async function inLine(context: LockContext, plan: ClaimPlan): Promise<Claim> {
-  if (plan.waitUntil === undefined || plan.target.kind === "lock set") {
-    return await inOwnSession(context, plan);
-  }
-  const signals = [plan.caller.signal, context.closing];
-  const key = keyOf(plan.target.parts[0]);
-  const line = context.waits.get(key) ?? new Limiter(WAITS_PER_LOCK_MAX);
-  context.waits.set(key, line);
-  const leave = await line.turn(plan.waitUntil, signals);
-  if (leave === undefined) {
-    throwIfAborted(signals);
-    throw notGranted(plan);
-  }
-  try {
-    return await inOwnSession(context, plan);
-  } finally {
-    leave();
-    if (line.isIdle) {
-      context.waits.delete(key);
-    }
-  }
+/** Returns whether a wait goes on with a new claim, because its claim has ended before the program saw a grant. */
+function queuesAgain(plan: ClaimPlan, error: unknown): boolean {
+  const isRevoked = error instanceof LockLostError && error.reason === "revoked";
+  const hasEnded = hasCode(error, "claim-ended") && error.problem?.reason !== "timed-out";
+  // The same errors can come from the caller's signal, if it is that of a lock.
+  return plan.waitUntil !== undefined && !plan.caller.signal?.aborted && (isRevoked || hasEnded);
 }
 
-/** Queues again if the session expires during the wait, as after an outage or a blocked event loop. */
+/** Also queues again if the session expires during the wait, as after an outage or a blocked event loop. */
 async function inOwnSession(context: LockContext, plan: ClaimPlan): Promise<Claim> {
   const signals = [plan.caller.signal, context.closing];
-  const policy: Policy = { signals, waitUntil: plan.waitUntil, attemptWaitMaxMs: 0 };
+  const open = (): Promise<Lease> =>
+    openLease(context, { ttlMs: plan.ttlMs, lockDelayMs: 0, isSole: true }, { signals });
   for (;;) {
     try {
       // A lock set cannot create its session.
-      const wanted = { ttlMs: plan.ttlMs, lockDelayMs: 0, isSole: true };
-      const lease = plan.target.kind === "lock set" ? await openLease(context, wanted, policy) : undefined;
+      const lease = plan.target.kind === "lock set" ? await outlastOutage(context, plan, signals, open) : undefined;
       return await new ClaimRequest(context, plan, lease).run();
     } catch (error) {
-      if (!(error instanceof SessionEndedError)) {
+      if (!(error instanceof SessionEndedError || queuesAgain(plan, error))) {
         throw error;
       }
       throwIfAborted(signals);
@@ -122,8 +104,6 @@ async function inOwnSession(context: LockContext, plan: ClaimPlan): Promise<Clai
       if (!hasTimeLeft(plan)) {
         throw notGranted(plan);
       }
-      // The endpoints have worked, so they may now refuse connections for as long as the wait lasts.
-      policy.deadline = plan.waitUntil + context.transport.settings.timeoutMs;
     }
   }
 }
@@ -145,6 +125,12 @@ async function inSharedSession(context: LockContext, plan: ClaimPlan, lease: Lea
         try {
           return await new ClaimRequest(context, plan, lease).run();
         } catch (error) {
+          if (!(error instanceof SessionEndedError) && queuesAgain(plan, error)) {
+            if (!hasTimeLeft(plan)) {
+              throw notGranted(plan);
+            }
+            continue;
+          }
           throwUnlessOthersCycle(error, lease, waiter);
           rejections += 1;
         }
@@ -158,7 +144,7 @@ async function inSharedSession(context: LockContext, plan: ClaimPlan, lease: Lea
         throw notGranted(plan);
       }
       const retryMs =
-        rejections === 0 ? DEADLOCK_RETRY_MS : Math.min(DEADLOCK_FIRST_RETRY_MS * 2 ** rejections, DEADLOCK_RETRY_MS);
+        rejections === 0 ? Infinity : Math.min(DEADLOCK_FIRST_RETRY_MS * 2 ** rejections, DEADLOCK_RETRY_MS);
       await queue.sleep(waiter, Math.min(now() + retryMs, plan.waitUntil ?? 0), signals);
     }
   } finally {

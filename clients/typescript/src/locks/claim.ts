@@ -32,7 +32,7 @@ export interface GrantTerms {
 
 /** The public method that has asked for a claim. */
 export interface CallSite {
-  /** Made in a public method, so that its stack names the place in the program. */
+  /** Made in a public method, so that its stack names the place in the program, and the blocks around it. */
   origin: Error;
   /** Whether the client runs the work, in a callback. */
   hasCallback: boolean;
@@ -113,6 +113,12 @@ export class Claim {
   get reason(): LossReason | undefined {
     this.#poll();
     return this.#reason;
+  }
+
+  /** Returns its signal after a look at the clock. */
+  polledSignal(): AbortSignal {
+    this.#poll();
+    return this.signal;
   }
 
   /** Returns an error to throw, unless it is held. By default, the work that it interrupts may have taken effect. */

@@ -1,7 +1,7 @@
 import type { Transport } from "../http/transport.js";
-import type { Limiter } from "../limiter.js";
 import { ByLock } from "./by-lock.js";
 import type { Claim } from "./claim.js";
+import type { Lines } from "./line.js";
 import { Renewer } from "./renewer.js";
 
 /** The state that the locks of one client share. */
@@ -11,12 +11,13 @@ export class LockContext {
   /** Aborts when the client begins to close. */
   readonly closing: AbortSignal;
   readonly held = new ByLock<Claim>();
-  /** Limits the waiting requests for each lock, by its key. */
-  readonly waits = new Map<string, Limiter>();
+  readonly lines: Lines = new Map();
   /** Acquires and deletions that are under way, for which closing waits. */
   readonly pending = new Set<Promise<unknown>>();
   /** Set by a close that leaves all sessions and claims to expire. */
   keepsSessions = false;
+  /** All waits together warn once for each outage. */
+  hasWarnedOfOutage = false;
   readonly #warned = new Set<string>();
 
   constructor(transport: Transport, closing: AbortSignal) {

@@ -14,7 +14,7 @@ import { runInBlock } from "./nesting.js";
 class GrantHandle implements Grant {
   readonly token: number;
   readonly guard: Guard;
-  readonly signal: AbortSignal;
+  declare readonly signal: AbortSignal;
   readonly #claim: Claim;
 
   constructor(claim: Claim) {
@@ -22,7 +22,8 @@ class GrantHandle implements Grant {
     const token = claim.terms.tokens.get(name) ?? 0;
     this.token = token;
     this.guard = bindGuard(kind === "lock" ? { lock: name, token } : { election: name, token }, claim);
-    this.signal = claim.signal;
+    // Some of Node's functions, such as `AbortSignal.any`, bypass the getters of a signal, so this reads the clock too.
+    Object.defineProperty(this, "signal", { get: () => claim.polledSignal(), enumerable: true, configurable: true });
     this.#claim = claim;
   }
 

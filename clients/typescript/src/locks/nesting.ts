@@ -1,49 +1,64 @@
 /**
  * Tells which locks are a caller's own (C14).
  *
- * Only a signal proves it: the lock's release cancels a wait that has its signal. The asynchronous context is a hint,
- * because timers and promises that the block does not await inherit it too. Of a handle, nothing is known.
+ * Only a signal proves it: the lock's release cancels a wait that has its signal. The caller's stack is a hint. It leads
+ * through the functions that await the call, but also has a block that only starts it. Of a handle, nothing is known.
  */
 
-import { AsyncLocalStorage } from "node:async_hooks";
-
 import { at, BACKGROUND, type Cancel, now } from "../clock.js";
-import { type Caller, type Claim, claimsBehind } from "./claim.js";
+import { type Caller, type CallSite, type Claim, claimsBehind } from "./claim.js";
 import type { LockContext } from "./context.js";
 import { blockers, describeTarget, type Target } from "./target.js";
 
 const WARNING_DELAY_MS = 1_000;
-
-const enclosing = new AsyncLocalStorage<Claim[]>();
+/** The default of ten frames would seldom reach the enclosing block. */
+const STACK_FRAMES = 200;
 
 export interface OwnLocks {
   certain: Claim[];
-  /** Those, and the blocks in whose context the caller runs. */
-  likely: Claim[];
+  /** Whether it is one of those, or a block on the caller's stack. */
+  isLikely(claim: Claim): boolean;
 }
 
-function enclosingBlocks(): Claim[] {
-  return enclosing.getStore()?.filter((claim) => !claim.isReleased) ?? [];
+/** A public method calls this directly, and before it awaits anything. */
+export function callSite({ hasCallback }: Pick<CallSite, "hasCallback">): CallSite {
+  const limit = Error.stackTraceLimit;
+  // Unlike an assignment, this does not throw if the program has frozen `Error`.
+  Reflect.set(Error, "stackTraceLimit", STACK_FRAMES);
+  const origin = new Error();
+  Reflect.set(Error, "stackTraceLimit", limit);
+  return { origin, hasCallback };
 }
 
-export function runInBlock<Result>(claim: Claim, work: () => Result): Result {
-  return enclosing.run([...enclosingBlocks(), claim], work);
+function frameName(claim: Claim): string {
+  return `holdfastBlock_${claim.terms.id}`;
+}
+
+/** Runs work in a function whose name identifies the claim in a stack. */
+export function runInBlock<Result>(claim: Claim, work: () => Result | PromiseLike<Result>): Promise<Result> {
+  const block = async (): Promise<Result> => await work();
+  return Object.defineProperty(block, "name", { value: frameName(claim) })();
 }
 
 export function ownLocks(context: LockContext, caller: Caller): OwnLocks {
   // Another client may have another cluster or namespace.
-  const isOfClient = (claim: Claim): boolean => claim.context === context;
-  const certain = claimsBehind(caller.signal).filter(isOfClient);
-  return { certain, likely: [...certain, ...enclosingBlocks().filter(isOfClient)] };
+  const certain = claimsBehind(caller.signal).filter((claim) => claim.context === context);
+  const isOnStack = (claim: Claim): boolean => !claim.isReleased && stackOf(caller).includes(frameName(claim));
+  return { certain, isLikely: (claim) => certain.includes(claim) || (claim.caller.hasCallback && isOnStack(claim)) };
 }
 
 export function mayBeOwn(claim: Claim, own: OwnLocks): boolean {
-  return !claim.isReleased && (!claim.caller.hasCallback || own.likely.includes(claim));
+  return !claim.isReleased && (!claim.caller.hasCallback || own.isLikely(claim));
+}
+
+/** A program's `Error.prepareStackTrace` can make it something else than text. */
+function stackOf({ origin }: Caller): string {
+  return typeof origin.stack === "string" ? origin.stack : "";
 }
 
 export function placeOf(caller: Caller): string {
-  // The first frame is the client's method.
-  return caller.origin.stack?.split("\n")[2]?.trim() ?? "at an unknown place";
+  // The first frames are `callSite` and the client's method.
+  return stackOf(caller).split("\n")[3]?.trim() ?? "at an unknown place";
 }
 
 /** Warns if, after a second, the caller still waits for a lock that may be its own. */

@@ -1,11 +1,14 @@
 /** Orders the users of one session, which the server treats as one thread (C13). */
 
+import { at, BACKGROUND, now } from "../clock.js";
 import type { Problem } from "../errors.js";
 import { pauseUntil, type Signals } from "../signals.js";
 import { ByLock } from "./by-lock.js";
 import type { Claim } from "./claim.js";
 import { mayBeOwn, type OwnLocks } from "./nesting.js";
 import { blockers, competes, isSameLock, type Target } from "./target.js";
+
+const SWEEP_MS = 1_000;
 
 export interface Waiter {
   readonly target: Target;
@@ -19,6 +22,7 @@ export class SessionQueue {
   /** The waiters that are certain to hold each claim. */
   readonly #holders = new WeakMap<Claim, Set<Waiter>>();
   readonly #sleeping = new Map<Waiter, AbortController>();
+  #isSweepDue = false;
 
   join(waiter: Waiter): void {
     this.#waiters.add(waiter);
@@ -46,6 +50,7 @@ export class SessionQueue {
   async sleep(waiter: Waiter, until: number, signals: Signals): Promise<void> {
     const woken = new AbortController();
     this.#sleeping.set(waiter, woken);
+    this.#scheduleSweep();
     await pauseUntil(until, [...signals, woken.signal]);
     this.#sleeping.delete(waiter);
   }
@@ -108,13 +113,35 @@ export class SessionQueue {
     return this.leadsBack(this.#claims.on(last), waiter);
   }
 
+  /**
+   * Finds the waiters that `wake` misses, because they may pass others or are in a cycle. With a timer for each of
+   * thousands of waiters, a slow process would run nothing but those timers, and renew no session.
+   */
+  #scheduleSweep(): void {
+    if (!this.#isSweepDue && this.#sleeping.size > 0) {
+      this.#isSweepDue = true;
+      at(now() + SWEEP_MS, () => this.#sweep(), BACKGROUND);
+    }
+  }
+
+  #sweep(): void {
+    for (const [waiter, woken] of this.#sleeping) {
+      const inTheWay = this.blockersOf(waiter);
+      if (inTheWay.length === 0 ? !this.isBehind(waiter) : this.leadsBack(inTheWay, waiter)) {
+        woken.abort(null);
+      }
+    }
+    this.#isSweepDue = false;
+    this.#scheduleSweep();
+  }
+
   /** Returns whether an earlier waiter waits for a lock of the later one. Queueing behind it would hide a deadlock. */
   #mayWaitFor(earlier: Waiter, later: Waiter): boolean {
     const isOtherLock = (claim: Claim): boolean =>
       !claim.target.parts.some((held) => later.target.parts.some((part) => isSameLock(part, held)));
     // A handle on the same lock does not count, or readers would starve a writer.
     return this.blockersOf(earlier).some(
-      (claim) => later.own.likely.includes(claim) || (mayBeOwn(claim, later.own) && isOtherLock(claim)),
+      (claim) => later.own.isLikely(claim) || (mayBeOwn(claim, later.own) && isOtherLock(claim)),
     );
   }
 }

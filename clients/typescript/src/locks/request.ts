@@ -4,26 +4,28 @@ import { randomUUID } from "node:crypto";
 
 import { now, settledBy } from "../clock.js";
 import { hasCode, HoldfastError, LockLostError, SessionEndedError } from "../errors.js";
-import { Call, HEDGE_MS, type Policy } from "../http/call.js";
-import type { Endpoint, Reply } from "../http/endpoint.js";
+import { HEDGE_MS, type Policy } from "../http/call.js";
+import type { Reply } from "../http/endpoint.js";
 import { bodyOf } from "../http/replies.js";
 import type { Transport } from "../http/transport.js";
 import type { Schemas } from "../schemas.js";
-import { firstAborted, pauseUntil, type Signals, throwIfAborted } from "../signals.js";
+import { pauseUntil, type Signals, throwIfAborted } from "../signals.js";
 import { type Caller, Claim, type GrantTerms } from "./claim.js";
 import type { LockContext } from "./context.js";
 import { deleteClaim } from "./deletion.js";
 import { Lease, listing } from "./lease.js";
+import { Place } from "./line.js";
+import { outlastOutage } from "./outage.js";
 import { keepaliveHedgeMs, sendKeepalive } from "./renewer.js";
 import { claimFields, claimPath, describeTarget, type Target } from "./target.js";
 
-/** The longest wait of one request. */
-const WAIT_MAX_MS = 3_600_000;
-const PROBE_MS = 1_000;
+/** The longest wait of one call. */
+const CALL_WAIT_MS = 5_000;
 /** A call that has failed waits this long for the deletion of its claim, which then goes on without it. */
 const WITHDRAWAL_MS = 1_000;
 
-type View = Schemas["ClaimView"] | Schemas["LockSetView"];
+/** To a `PUT`, a claim that has ended is an error. */
+type View = Extract<Schemas["ClaimView"] | Schemas["LockSetView"], { state: "held" | "queued" }>;
 type HeldView = Extract<View, { state: "held" }>;
 
 export interface ClaimPlan {
@@ -45,6 +47,8 @@ export class ClaimRequest {
   readonly #id = randomUUID();
   readonly #path: string;
   #mayExist = false;
+  /** Renews the session that the claim has created, once the claim has been queued without an open request. */
+  #queuedLease: Lease | undefined;
 
   constructor(context: LockContext, plan: ClaimPlan, lease: Lease | undefined) {
     this.#context = context;
@@ -82,13 +86,16 @@ export class ClaimRequest {
     const renewedAt = now() - firstSentAt < ttlMs / 3 ? firstSentAt : await this.#confirm(view.session, terms);
     // Nothing below waits, so a close either cancels the call here or finds the claim.
     throwIfAborted(this.#signals);
-    const lease =
-      this.#lease ?? new Lease({ id: view.session, ttlMs, lockDelayMs: 0, path: this.#path, isSole: true }, renewedAt);
+    const lease = this.#lease ?? this.#ownLease(view.session, renewedAt);
     throwIfAborted([lease.signal]);
     if (this.#lease === undefined) {
       this.#context.renewer.add(lease);
     }
     return new Claim(this.#context, lease, terms, caller);
+  }
+
+  #ownLease(id: string, renewedAt: number): Lease {
+    return new Lease({ id, ttlMs: this.#plan.ttlMs, lockDelayMs: 0, path: this.#path, isSole: true }, renewedAt);
   }
 
   #holdField(): Schemas["HoldRequest"] | undefined {
@@ -108,43 +115,77 @@ export class ClaimRequest {
   }
 
   async #putUntilGranted(hold: Schemas["HoldRequest"] | undefined): Promise<HeldView> {
-    for (;;) {
-      const view = viewOf(await this.#put(hold));
-      if (view.state === "held") {
-        return view;
+    const { waitUntil } = this.#plan;
+    if (waitUntil !== undefined) {
+      return await this.#wait(hold, waitUntil);
+    }
+    // Without a wait, any other outcome is an error.
+    return viewOf(await this.#put(() => ({ ...hold }), { lane: "claims" })) as HeldView;
+  }
+
+  async #wait(hold: Schemas["HoldRequest"] | undefined, waitUntil: number): Promise<HeldView> {
+    const signals = this.#signals;
+    const place = new Place(this.#context.lines, this.#plan.target);
+    try {
+      await pauseUntil(waitUntil, [...signals, place.turnToQueue]);
+      for (;;) {
+        const call = (): Promise<Reply> => this.#putAndWait(hold, waitUntil, place.mayWait);
+        const reply = await outlastOutage(this.#context, this.#plan, signals, call);
+        const view = viewOf(reply);
+        if (view.state === "held") {
+          return view;
+        }
+        place.queued();
+        if (!place.mayWait) {
+          this.#renewWhileQueued(view.session, reply.sentAt);
+          // If that lease ends, only a further call can show whether the claim has.
+          await pauseUntil(waitUntil, [...signals, place.turnToWait, this.#queuedLease?.signal]);
+        }
       }
+    } finally {
+      place.leave();
+      this.#queuedLease?.stopRenewing();
     }
   }
 
-  async #put(hold: Schemas["HoldRequest"] | undefined): Promise<Reply> {
-    const { target, ttlMs, waitUntil } = this.#plan;
-    const fields = {
-      ...claimFields(target),
+  #renewWhileQueued(session: string, renewedAt: number): void {
+    if (this.#lease === undefined && !this.#queuedLease?.isLive()) {
+      this.#queuedLease = this.#ownLease(session, renewedAt);
+      this.#context.renewer.add(this.#queuedLease);
+    }
+  }
+
+  /** One short call of a wait. Unless it may stay open, it only queues the claim and renews its session. */
+  #putAndWait(hold: Schemas["HoldRequest"] | undefined, waitUntil: number, staysOpen: boolean): Promise<Reply> {
+    const waitMs = staysOpen ? Math.min(CALL_WAIT_MS, this.#plan.ttlMs / 3) : 0;
+    const endsAt = Math.min(now() + waitMs, waitUntil);
+    // The wait is never 0, because such a request neither renews the session nor ends the claim.
+    const fields = (): object => ({
       ...hold,
+      wait_ms: Math.max(Math.ceil(endsAt - now()), 1),
+      keep_waiting: endsAt < waitUntil,
+    });
+    if (!staysOpen) {
+      return this.#put(fields, { lane: "claims" });
+    }
+    // Behind a burst of new claims, the session of one that is queued could expire.
+    return this.#put(fields, { lane: this.#mayExist ? undefined : "claims", waitUntil: endsAt });
+  }
+
+  /** `further` returns the fields that are not the same in every attempt and call. */
+  async #put(further: () => object, policy: Policy): Promise<Reply> {
+    const { target, ttlMs } = this.#plan;
+    const json = (): object => ({
+      ...claimFields(target),
       ...(this.#lease ? { session: this.#lease.terms.id } : { ttl_ms: ttlMs }),
       label: this.#transport.settings.name,
-    };
-    const request = { method: "PUT", path: this.#path } as const;
-    const signals = this.#signals;
-    const ended = new AbortController();
-    let call: Call;
-    if (waitUntil === undefined) {
-      call = new Call(
-        this.#transport,
-        { ...request, json: () => fields },
-        { signals, lane: "claims", hedgeMs: HEDGE_MS },
-      );
-    } else {
-      const json = (): object => ({ ...fields, ...waitFields(waitUntil) });
-      call = new Call(
-        this.#transport,
-        { ...request, json },
-        { signals, lane: "claims", waitUntil, attemptWaitMaxMs: WAIT_MAX_MS },
-      );
-      void this.#probe(call, [ended.signal]);
-    }
+      ...further(),
+    });
     try {
-      const reply = await call.run();
+      const reply = await this.#transport.send(
+        { method: "PUT", path: this.#path, json },
+        { ...policy, signals: this.#signals, hedgeMs: HEDGE_MS },
+      );
       this.#mayExist = true;
       return reply;
     } catch (error) {
@@ -152,57 +193,17 @@ export class ClaimRequest {
       const isRejected = error instanceof HoldfastError && error.applied === "no";
       this.#mayExist = !hasEnded && (this.#mayExist || !isRejected);
       throw error;
-    } finally {
-      ended.abort(null);
-    }
-  }
-
-  /** Notices a node that has frozen with the waiting request. */
-  async #probe(call: Call, signals: Signals): Promise<void> {
-    let ahead = 0;
-    let overdue = 0;
-    for (;;) {
-      await pauseUntil(now() + PROBE_MS * (1 + ahead / 100), signals);
-      if (firstAborted(signals) !== undefined) {
-        return;
-      }
-      const found = call.isUnderWay ? await this.#read({ signals, lane: "probes", hedgeMs: HEDGE_MS }) : undefined;
-      if (found?.view?.state === "queued") {
-        ahead = positionOf(found.view) - 1;
-        await this.#renewWhileQueued(found.view.session, signals);
-      } else if (found !== undefined) {
-        overdue += 1;
-        call.repeat(overdue % 2 === 1 ? found.endpoint : this.#transport.after(found.endpoint));
-      }
-    }
-  }
-
-  /** Returns nothing if the read fails. The waiting request reports what matters. */
-  async #read(policy: Policy): Promise<{ view?: View; endpoint: Endpoint } | undefined> {
-    try {
-      const reply = await this.#transport.send({ method: "GET", path: this.#path }, policy);
-      return { view: viewOf(reply), endpoint: reply.endpoint };
-    } catch (error) {
-      return hasCode(error, "claim-not-found") ? { endpoint: this.#transport.current } : undefined;
-    }
-  }
-
-  /** The waiting request renews a session that it has created, but only while its node runs. */
-  async #renewWhileQueued(session: string, signals: Signals): Promise<void> {
-    if (this.#lease === undefined) {
-      const hedgeMs = keepaliveHedgeMs(this.#plan.ttlMs);
-      await sendKeepalive(this.#transport, session, { signals, lane: "probes", hedgeMs }).catch(() => undefined);
     }
   }
 
   /** Confirms a grant that may be old, and returns the time at which that renewed its session. */
   async #confirm(session: string, terms: GrantTerms): Promise<number> {
-    const deadline = Math.max(this.#plan.waitUntil ?? 0, now()) + this.#transport.settings.timeoutMs;
-    const policy = { signals: this.#signals, deadline, hedgeMs: keepaliveHedgeMs(this.#plan.ttlMs) };
+    const policy = { signals: this.#signals, hedgeMs: keepaliveHedgeMs(this.#plan.ttlMs) };
+    const call = (): Promise<Reply> => sendKeepalive(this.#transport, session, policy);
     const revoked = (): Error =>
       new LockLostError(`${describeTarget(terms.target)} was revoked before its work began`, { reason: "revoked" });
     try {
-      const reply = await sendKeepalive(this.#transport, session, policy);
+      const reply = await outlastOutage(this.#context, this.#plan, this.#signals, call);
       const view = bodyOf(reply, "KeepaliveView");
       this.#lease?.renewed(reply.sentAt, view);
       if (!listing(view)(terms)) {
@@ -216,20 +217,10 @@ export class ClaimRequest {
 }
 
 function viewOf(reply: Reply): View {
-  return bodyOf<"ClaimView" | "LockSetView">(reply, "ClaimView");
-}
-
-/** A repeated request has the rest of the wait. It is never 0, which would mean another kind of request. */
-function waitFields(waitUntil: number): { wait_ms: number; keep_waiting: boolean } {
-  const restMs = Math.max(Math.ceil(waitUntil - now()), 1);
-  return { wait_ms: Math.min(restMs, WAIT_MAX_MS), keep_waiting: restMs > WAIT_MAX_MS };
+  return bodyOf<"ClaimView" | "LockSetView">(reply, "ClaimView") as View;
 }
 
 function tokensOf(target: Target, view: HeldView): Map<string, number> {
   const locks = "locks" in view ? view.locks : [{ name: target.parts[0].name, fencing_token: view.fencing_token }];
   return new Map(locks.map((lock) => [lock.name, lock.fencing_token]));
-}
-
-function positionOf(view: Extract<View, { state: "queued" }>): number {
-  return "locks" in view ? Math.max(...view.locks.map((lock) => lock.position)) : view.position;
 }
