@@ -1,10 +1,13 @@
 //! One client behind the protocol of `clients/DRIVER.md`.
 
+use std::ffi::OsString;
+use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use futures_util::future::join_all;
 use holdfast_tests::harness::{Binary, Scratch, in_checkout};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
@@ -12,32 +15,84 @@ use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::process::{Child, ChildStdout, Command};
 use tokio::sync::{Mutex, OnceCell};
 
-use super::{run, tool, typescript};
+use super::lock_run::LockRunDriver;
+use super::{pid_of, run, tool, typescript};
 
 /// Longer than any wait of a scenario plus a client's deadline.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(120);
 
-/// The setting with which a client finds its cluster.
+/// The settings with which a client finds its cluster.
 #[derive(Clone, Copy)]
 pub(super) enum Connection<'a> {
     Endpoints(&'a [String]),
     PodDir(&'a Path),
+    Variables(&'a [(&'static str, &'a str)]),
+}
+
+impl Connection<'_> {
+    fn variables(self) -> Vec<(&'static str, OsString)> {
+        // The machine's own proxy must not take part. An empty variable counts as unset.
+        let proxies = ["HTTPS_PROXY", "https_proxy", "NO_PROXY", "no_proxy"];
+        let mut variables = proxies.map(|name| (name, OsString::new())).to_vec();
+        match self {
+            Self::Endpoints(endpoints) => variables.push(("HOLDFAST_ENDPOINT", endpoints.join(",").into())),
+            Self::PodDir(dir) => variables.push(("HOLDFAST_POD_DIR", dir.into())),
+            Self::Variables(given) => {
+                variables.extend(given.iter().map(|(name, value)| (*name, value.into())))
+            }
+        }
+        variables
+    }
 }
 
 pub(super) const CLIENTS: [&str; 5] = ["rust", "python", "python-async", "go", "typescript"];
+pub(super) const LOCK_RUN: &str = "lock-run";
+/// The clients, and `holdfast lock run`.
+pub(super) const HOLDERS: [&str; 6] = ["rust", "python", "python-async", "go", "typescript", LOCK_RUN];
+
+/// Returns those of some holders that `HOLDFAST_CLIENTS` lists, with commas between them. Without it, returns all.
+pub(super) fn selected(holders: &[&'static str]) -> Result<Vec<&'static str>> {
+    let Ok(list) = std::env::var("HOLDFAST_CLIENTS") else { return Ok(holders.to_vec()) };
+    let names: Vec<_> = list.split(',').collect();
+    ensure!(
+        names.iter().all(|name| HOLDERS.contains(name)),
+        "HOLDFAST_CLIENTS={list}: choose from {HOLDERS:?}"
+    );
+    Ok(holders.iter().copied().filter(|name| names.contains(name)).collect())
+}
+
+/// Runs the parts of a scenario at once. Each has the name of its client, and the error has all that failed.
+pub(super) async fn run_all(
+    parts: impl IntoIterator<Item = (&'static str, impl Future<Output = Result<()>>)>,
+) -> Result<()> {
+    let named = parts.into_iter().map(async |(name, part)| part.await.context(name));
+    let results = join_all(named).await;
+    let failures: Vec<_> = results.into_iter().filter_map(Result::err).map(|it| format!("{it:#}")).collect();
+    ensure!(failures.is_empty(), "{}", failures.join("\n"));
+    Ok(())
+}
+
+enum DriverProcess {
+    Program { pid: Pid, pipes: Mutex<(Child, BufReader<ChildStdout>)> },
+    LockRun(LockRunDriver),
+}
 
 pub(super) struct Driver {
     pub(super) name: &'static str,
-    pub(super) pid: Pid,
-    process: Mutex<(Child, BufReader<ChildStdout>)>,
+    process: DriverProcess,
     scratch: Scratch,
 }
 
-/// Returns the command of a driver. `HOLDFAST_DRIVERS` names a folder with other programs for [`CLIENTS`], such as those
+/// Returns the path of a program in `HOLDFAST_DRIVERS`. That names a folder with other programs for [`HOLDERS`], such as those
 /// of an earlier release.
+fn replacement(name: &str) -> Option<PathBuf> {
+    std::env::var_os("HOLDFAST_DRIVERS").map(|folder| Path::new(&folder).join(name))
+}
+
+/// Returns the command of a driver.
 async fn program(name: &str) -> Result<Command> {
-    if let Some(folder) = std::env::var_os("HOLDFAST_DRIVERS") {
-        return Ok(tool(Path::new(&folder).join(name)));
+    if let Some(path) = replacement(name) {
+        return Ok(tool(path));
     }
     let script = match name {
         "rust" => return Ok(tool(Binary::built("holdfast-driver")?.path())),
@@ -58,18 +113,24 @@ impl Driver {
     }
 
     pub(super) async fn start(name: &'static str, connection: Connection<'_>) -> Result<Self> {
-        let mut command = program(name).await?;
-        match connection {
-            Connection::Endpoints(endpoints) => command.env("HOLDFAST_ENDPOINT", endpoints.join(",")),
-            Connection::PodDir(dir) => command.env("HOLDFAST_POD_DIR", dir),
-        };
         let scratch = Scratch::new()?;
-        command.env("DRIVER_JOURNAL", scratch.path().join("journal"));
-        command.stderr(std::fs::File::create(scratch.path().join("warnings"))?);
-        let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
-        let output = BufReader::new(child.stdout.take().context("the output is piped")?);
-        let pid = child.id().and_then(|id| Pid::from_raw(id.cast_signed())).context("it has just started")?;
-        let driver = Self { name, pid, process: Mutex::new((child, output)), scratch };
+        let warnings = scratch.path().join("warnings");
+        let errors = File::create(&warnings)?;
+        let process = if name == LOCK_RUN {
+            let cli = replacement(name).map_or_else(Binary::locate, Binary::at)?;
+            DriverProcess::LockRun(LockRunDriver::new(
+                cli.path().to_owned(),
+                connection.variables(),
+                warnings,
+            ))
+        } else {
+            let mut command = program(name).await?;
+            command.envs(connection.variables()).env("DRIVER_JOURNAL", scratch.path().join("journal"));
+            let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(errors).spawn()?;
+            let output = BufReader::new(child.stdout.take().context("the output is piped")?);
+            DriverProcess::Program { pid: pid_of(&child)?, pipes: Mutex::new((child, output)) }
+        };
+        let driver = Self { name, process, scratch };
         driver.holding().await?;
         Ok(driver)
     }
@@ -79,8 +140,15 @@ impl Driver {
         std::fs::read_to_string(self.scratch.path().join(name)).unwrap_or_default()
     }
 
+    pub(super) fn pid(&self) -> Result<Pid> {
+        match &self.process {
+            DriverProcess::Program { pid, .. } => Ok(*pid),
+            DriverProcess::LockRun(runs) => runs.pid(),
+        }
+    }
+
     pub(super) fn signal(&self, signal: Signal) -> Result<()> {
-        Ok(kill_process(self.pid, signal)?)
+        Ok(kill_process(self.pid()?, signal)?)
     }
 
     /// Returns the number of its handles that are held.
@@ -92,9 +160,14 @@ impl Driver {
     /// Executes a command, and returns its result or its error.
     pub(super) async fn send(&self, command: &Value) -> Result<Value> {
         let exchange = async {
-            let (child, output) = &mut *self.process.lock().await;
+            let pipes = match &self.process {
+                DriverProcess::Program { pipes, .. } => pipes,
+                DriverProcess::LockRun(runs) => return Box::pin(runs.execute(command)).await,
+            };
+            let (child, output) = &mut *pipes.lock().await;
             let input = child.stdin.as_mut().context("the input is piped")?;
-            input.write_all(format!("{command}\n").as_bytes()).await?;
+            // If this fails, the driver has exited, which the read reports with its reason.
+            let _ = input.write_all(format!("{command}\n").as_bytes()).await;
             let mut line = String::new();
             ensure!(
                 output.read_line(&mut line).await? > 0,

@@ -18,6 +18,7 @@ pub(super) struct WorkEvent {
     pub(super) token: u64,
     pub(super) at_us: i64,
     pub(super) reason: String,
+    pub(super) code: String,
     pub(super) message: String,
 }
 

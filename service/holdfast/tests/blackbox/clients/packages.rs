@@ -67,7 +67,9 @@ impl Project {
     }
 
     fn write(&self, name: &str, text: &str) -> Result<()> {
-        Ok(std::fs::write(self.scratch.path().join(name), text)?)
+        let path = self.scratch.path().join(name);
+        std::fs::create_dir_all(path.parent().context("it is in the project")?)?;
+        Ok(std::fs::write(path, text)?)
     }
 
     /// Runs a shell script, which must succeed. It can call `holdfast`.
@@ -190,6 +192,43 @@ async fn typescript_examples(page: &str) -> Result<()> {
     Ok(())
 }
 
+/// Each example is a complete test file. The project's pod directory leads to another cluster, which the helpers must ignore.
+#[tokio::test]
+#[ignore = "needs an outside program: make test-ecosystem"]
+async fn the_examples_of_the_testing_guide_pass() -> Result<()> {
+    let project = Project::new().await?;
+    for (language, file) in
+        [("python", "test_example_N.py"), ("go", "N/example_test.go"), ("ts", "N.test.mjs")]
+    {
+        let examples = examples("docs/guides/testing.md", language)?;
+        ensure!(!examples.is_empty(), "the page has no `{language}` block");
+        for (number, example) in examples.iter().enumerate() {
+            project.write(&file.replace('N', &format!("{language}{number}")), example)?;
+        }
+    }
+    project.write("package.json", "{}")?;
+    let install = r#"
+        "$CHECKOUT/.ci/pack-clients" packed
+        pip install -q --no-deps --no-compile --target site packed/holdfast_client-*.whl
+        "$CHECKOUT/.ci/tools/get-typescript-client" \
+            npm install --silent --cache "$PWD/npm" --prefix "$PWD" "$PWD"/packed/holdfast-client-*.tgz
+        go mod init example
+        go mod edit -replace "holdfast.dev/client=$CHECKOUT/clients/go"
+        go get holdfast.dev/client"#;
+    project.sh(install).await?;
+    let test = async |command: &str| project.sh(&format!("HOLDFAST_BIN=$BINARY {command}")).await;
+
+    let printed = test("PYTHONPATH=$PWD/site pytest -q -p no:cacheprovider test_example_*.py").await?;
+    ensure!(printed.contains(" passed") && !printed.contains("skipped"), "{printed}");
+    let printed = test("go test -count=1 -v ./go[0-9]*").await?;
+    ensure!(printed.contains("--- PASS") && !printed.contains("--- SKIP"), "{printed}");
+    for node in run(&mut typescript(&["--nodes"])).await?.lines() {
+        let printed = test(&format!("'{node}' --test --test-reporter=tap *.test.mjs")).await?;
+        ensure!(!printed.contains("# pass 0\n") && printed.contains("# skipped 0\n"), "{node}: {printed}");
+    }
+    Ok(())
+}
+
 #[tokio::test]
 #[ignore = "needs an outside program: make test-ecosystem"]
 async fn the_rust_examples_of_the_releases_run() -> Result<()> {
@@ -285,7 +324,7 @@ async fn the_typescript_client_sees_a_loss_and_exits_on_the_oldest_and_the_newes
 async fn the_tests_of_the_go_client_pass() -> Result<()> {
     let scratch = Scratch::new()?;
     let printed =
-        run(suite("go", "go", scratch.path())?.args(["test", "-count=1", "-vet=off", "-v", "."])).await?;
+        run(suite("go", "go", scratch.path())?.args(["test", "-count=1", "-vet=off", "-v", "./..."])).await?;
     ensure!(printed.contains("--- PASS") && !printed.contains("--- SKIP"), "{printed}");
     Ok(())
 }

@@ -90,7 +90,7 @@ impl Fleet {
         let began = Instant::now();
         while began.elapsed() < self.ttl {
             for driver in &self.drivers {
-                let open = std::fs::read_dir(format!("/proc/{}/fd", driver.pid.as_raw_nonzero()))?.count();
+                let open = std::fs::read_dir(format!("/proc/{}/fd", driver.pid()?.as_raw_nonzero()))?.count();
                 ensure!(open <= OPEN_FILES_MAX, "{} has {open} open files", driver.name);
                 self.open_files = self.open_files.max(open);
             }
@@ -157,9 +157,9 @@ impl Fleet {
         let victims = [1, 2, 3].map(|offset| (spared + offset) % CLIENTS.len());
         let [closed, paused, killed] = victims.map(|victim| &self.drivers[victim]);
         let heir = &self.drivers[spared];
-        let lock_of = |victim: &Driver| format!("of-{}", victim.pid.as_raw_nonzero());
+        let lock_of = |victim: &Driver| victim.pid().map(|pid| format!("of-{}", pid.as_raw_nonzero()));
         for victim in [closed, paused, killed] {
-            let lock = lock_of(victim);
+            let lock = lock_of(victim)?;
             let mut work = json!({ "op": "work", "worker": lock, "lock": lock, "session": "s", "rounds": 1, "wait_ms": LONG_MS });
             let waiting = work.clone();
             work["work_ms"] = json!(LONG_MS);
@@ -172,13 +172,13 @@ impl Fleet {
         killed.signal(Signal::KILL)?;
         closed.call(json!({ "op": "close" })).await?;
         for victim in [closed, paused, killed] {
-            heir.event(&lock_of(victim), "end").await?;
+            heir.event(&lock_of(victim)?, "end").await?;
         }
         let successors = try_join_all(victims.map(|victim| self.start_client(CLIENTS[victim]))).await?;
         paused.signal(Signal::CONT)?;
         for victim in [paused, closed] {
             ensure!(victim.holding().await? == 0, "{} and its successor hold the same locks", victim.name);
-            victim.event(&lock_of(victim), "end").await?;
+            victim.event(&lock_of(victim)?, "end").await?;
         }
         for (victim, successor) in victims.into_iter().zip(successors) {
             self.past.extend(std::mem::replace(&mut self.drivers[victim], successor).events());

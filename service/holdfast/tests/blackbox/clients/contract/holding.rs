@@ -1,109 +1,62 @@
-//! The rules for holding a lock, and for its end.
+//! The rules for the minimum and the maximum hold, and for a downgrade.
 
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use holdfast_api::ErrorCode;
 use holdfast_api::claims::ClaimMode;
-use holdfast_api::locks::ForceReleaseRequest;
+use holdfast_api::holds::LockStatus;
 use jiff::Timestamp;
 use rustix::process::Signal;
 use serde_json::json;
 use tokio::time::sleep;
 
-use super::{ContractCase, LONG_MS, for_each_client};
+use super::{Action, CLAIMS, LONG_MS, WITH_BLOCKS, for_each, for_each_client, for_each_holder};
 
-#[tokio::test]
-#[ignore = "needs an outside program: make test-ecosystem"]
-async fn c5_a_paused_worker_takes_no_step_after_its_lease() -> Result<()> {
-    for_each_client(1, async |case| {
-        case.call("work", json!({ "worker": "w", "rounds": 1, "ttl_ms": 2_000, "work_ms": LONG_MS })).await?;
-        case.driver.event("w", "step").await?;
-        case.driver.signal(Signal::STOP)?;
-        case.take_over().await?;
-        let taken_at = Timestamp::now().as_microsecond();
-        case.driver.signal(Signal::CONT)?;
-        ensure!(case.driver.event("w", "lost").await?.reason == "deadline");
-        ensure!(case.driver.events().iter().all(|event| event.event != "step" || event.at_us < taken_at));
-        Ok(())
-    })
-    .await
-}
-
-#[tokio::test]
-#[ignore = "needs an outside program: make test-ecosystem"]
-async fn c6_sessions_are_renewed_together_unless_a_node_rejects_that() -> Result<()> {
-    const LOCKS: usize = 40;
-    const TTL: Duration = Duration::from_secs(4);
-    for_each_client(1, async |case| {
-        for number in 0..LOCKS {
-            let lock = format!("{}/{number}", case.driver.name);
-            case.call("lock", json!({ "lock": lock, "ttl_ms": TTL.as_millis() })).await?;
-        }
-        let before = case.requests("");
-        case.taps[0].freeze();
-        sleep(TTL).await;
-        let sent = case.requests("") - before;
-        ensure!(sent < LOCKS / 2, "{sent} requests in one TTL");
-        case.taps[1].reject(Some(("/v1/keepalives", ErrorCode::Overloaded)));
-        sleep(TTL).await;
-        ensure!(case.driver.holding().await? == LOCKS);
-        Ok(())
-    })
-    .await
-}
-
-#[tokio::test]
-#[ignore = "needs an outside program: make test-ecosystem"]
-async fn c7_a_lock_is_lost_with_its_claim_or_its_session() -> Result<()> {
-    for_each_client(1, async |case| {
-        let session = case.session(3_000, 0).await?;
-        let other = format!("https://{}/../", case.driver.name);
-        case.call("lock", json!({ "session": "s" })).await?;
-        case.call("lock", json!({ "session": "s", "lock": other })).await?;
-        let fencing_token = case.status().await?.lock.last_token;
-        let force = ForceReleaseRequest { fencing_token, reason: "test".to_owned() };
-        case.admin.force_release("default", case.driver.name, &force).await?;
-        ensure!(case.call("lost", json!({})).await?["reason"] == "revoked");
-        ensure!(case.driver.holding().await? == 1);
-        case.admin.delete_session(&session).await?;
-        ensure!(case.call("lost", json!({ "lock": other })).await?["reason"] == "revoked");
-        Ok(())
-    })
-    .await
-}
-
-#[tokio::test]
-#[ignore = "needs an outside program: make test-ecosystem"]
-async fn c8_a_release_is_repeated_and_skips_the_lock_delay() -> Result<()> {
-    for_each_client(1, async |case| {
-        case.session(3_000, LONG_MS).await?;
-        case.call("lock", json!({ "session": "s" })).await?;
-        case.taps.iter().for_each(|tap| tap.reject(Some(("DELETE", ErrorCode::Unauthenticated))));
-        case.driver.expect_error(case.command("release", json!({})), "unauthenticated").await?;
-        ensure!(case.driver.holding().await? == 0);
-        case.taps.iter().for_each(|tap| tap.reject(None));
-        case.take_over().await.map(drop)
-    })
-    .await
-}
+const HOUR_MS: u64 = 3_600_000;
+const HOLDS: &str = "POST /claims/ /hold";
+const CLAIMS_WITH_HOLD: &str = "PUT min_hold_ms";
 
 #[tokio::test]
 #[ignore = "needs an outside program: make test-ecosystem"]
 async fn c9_a_minimum_hold_is_part_of_the_claim_unless_the_cluster_is_too_old() -> Result<()> {
-    for_each_client(1, async |case| {
-        for (holds, code) in
-            [None, Some(ErrorCode::InvalidField), Some(ErrorCode::NotCaughtUp)].into_iter().enumerate()
-        {
-            case.taps.iter().for_each(|tap| tap.reject(code.map(|code| ("PUT min_hold_ms", code))));
+    for_each_holder(async |case| {
+        for code in [None, Some(ErrorCode::InvalidField), Some(ErrorCode::NotCaughtUp)] {
+            case.tap.reset();
+            if let Some(code) = code {
+                case.tap.on(CLAIMS_WITH_HOLD, Action::problem(code));
+            }
             case.call("lock", json!({ "min_hold_ms": LONG_MS })).await?;
-            ensure!(case.requests("/hold ") == holds);
+            ensure!((case.tap.count(HOLDS) > 0) == code.is_some(), "after {code:?}");
             case.call("release", json!({})).await?;
-            case.driver.expect_error(case.command("lock", json!({})), "lock-held").await?;
-            let fencing_token = case.status().await?.lock.last_token;
-            let force = ForceReleaseRequest { fencing_token, reason: "test".to_owned() };
-            case.admin.force_release("default", case.driver.name, &force).await?;
+            case.expect_error("lock", json!({ "min_hold_ms": LONG_MS }), "lock-held").await?;
+            case.revoke().await?;
         }
+
+        case.tap.on(HOLDS, Action::problem(ErrorCode::Forbidden));
+        case.expect_failure("lock", json!({ "min_hold_ms": LONG_MS })).await?;
+        case.wait_for_no_holder().await.context("after its minimum hold could not be set")
+    })
+    .await
+}
+
+#[tokio::test]
+#[ignore = "needs an outside program: make test-ecosystem"]
+async fn c9_a_minimum_hold_can_last_for_days_and_outlasts_a_cancelled_call() -> Result<()> {
+    for_each_holder(async |case| {
+        for hours in [23, 30 * 24] {
+            case.call("lock", json!({ "min_hold_ms": hours * HOUR_MS })).await?;
+            case.call("release", json!({})).await?;
+            let hold = case.status().await?.hold.context("the lock has no hold")?;
+            ensure!(hold.remaining_ms.div_ceil(HOUR_MS) == hours, "not {hours} h: {hold:?}");
+            case.revoke().await?;
+        }
+
+        case.tap.on(CLAIMS, Action::HoldResponse);
+        let is_granted = |status: &LockStatus| !status.lock.holders.is_empty() || status.hold.is_some();
+        case.cancel_acquire(json!({ "min_hold_ms": LONG_MS }), is_granted).await?;
+        case.wait_for_no_holder().await?;
+        ensure!(case.status().await?.hold.is_some(), "the hold has ended with the call");
         Ok(())
     })
     .await
@@ -112,7 +65,7 @@ async fn c9_a_minimum_hold_is_part_of_the_claim_unless_the_cluster_is_too_old() 
 #[tokio::test]
 #[ignore = "needs an outside program: make test-ecosystem"]
 async fn c10_a_maximum_hold_tells_the_holder_and_then_waits_for_the_lock_delay() -> Result<()> {
-    for_each_client(1, async |case| {
+    for_each_client(async |case| {
         case.session(LONG_MS, 2_000).await?;
         let began = Instant::now();
         case.call("lock", json!({ "session": "s", "max_hold_ms": 500 })).await?;
@@ -127,9 +80,50 @@ async fn c10_a_maximum_hold_tells_the_holder_and_then_waits_for_the_lock_delay()
 
 #[tokio::test]
 #[ignore = "needs an outside program: make test-ecosystem"]
+async fn c10_a_release_after_the_maximum_hold_ends_the_claim_at_once() -> Result<()> {
+    for_each_holder(async |case| {
+        // `lock run` has ended its command, which then cannot release.
+        case.session(LONG_MS, if case.is_lock_run() { 0 } else { LONG_MS }).await?;
+        case.call("lock", json!({ "session": "s", "max_hold_ms": 1_500 })).await?;
+        case.call("lost", json!({})).await?;
+        case.expect_holding(0).await?;
+        if !case.is_lock_run() {
+            case.send("release", json!({})).await?;
+        }
+        case.wait_for_no_holder().await
+    })
+    .await
+}
+
+#[tokio::test]
+#[ignore = "needs an outside program: make test-ecosystem"]
+async fn c10_a_block_sees_its_maximum_hold_after_a_pause_and_has_time_to_end() -> Result<()> {
+    const MAX_HOLD_MS: u32 = 2_000;
+    for_each(&WITH_BLOCKS, 1, async |case| {
+        let work =
+            json!({ "worker": "w", "rounds": 1, "work_ms": LONG_MS, "max_hold_ms": MAX_HOLD_MS, "cleanup_ms": 1_500 });
+        case.call("work", work).await?;
+        let limit_us = case.driver.event("w", "step").await?.at_us + i64::from(MAX_HOLD_MS) * 1_000;
+        case.driver.signal(Signal::STOP)?;
+        sleep(Duration::from_millis(MAX_HOLD_MS.into())).await;
+        case.driver.signal(Signal::CONT)?;
+        case.take_over().await?;
+        let taken_at = Timestamp::now().as_microsecond();
+        ensure!(case.driver.event("w", "lost").await?.reason == "deadline");
+        ensure!(case.driver.event("w", "end").await?.at_us < taken_at, "the claim ended before the block");
+        let late = case.driver.events().into_iter().find(|it| it.event == "step" && it.at_us > limit_us);
+        ensure!(late.is_none(), "a step after the maximum hold: {late:?}");
+        Ok(())
+    })
+    .await
+}
+
+#[tokio::test]
+#[ignore = "needs an outside program: make test-ecosystem"]
 async fn c11_a_downgrade_keeps_the_lock_and_admits_only_readers() -> Result<()> {
-    for_each_client(1, async |case| {
+    for_each_client(async |case| {
         let granted = case.call("lock", json!({ "ttl_ms": 2_000 })).await?;
+        case.tap.on_next(1, "/downgrade", Action::LoseResponse);
         case.call("downgrade", json!({})).await?;
         case.rival().shared().acquire().await?.release().await?;
         // The lock is renewed during this wait.
@@ -137,8 +131,7 @@ async fn c11_a_downgrade_keeps_the_lock_and_admits_only_readers() -> Result<()> 
         ensure!(writer.is_err_and(|error| error.code() == Some(ErrorCode::WaitTimeout)));
         let holder = case.status().await?.lock.holders.remove(0);
         ensure!(holder.mode == ClaimMode::Shared && granted["token"] == holder.fencing_token);
-        ensure!(case.driver.holding().await? == 1);
-        Ok(())
+        case.expect_holding(1).await
     })
     .await
 }
@@ -146,62 +139,11 @@ async fn c11_a_downgrade_keeps_the_lock_and_admits_only_readers() -> Result<()> 
 #[tokio::test]
 #[ignore = "needs an outside program: make test-ecosystem"]
 async fn c11_a_downgrade_that_finds_its_claim_ended_is_a_loss() -> Result<()> {
-    for_each_client(1, async |case| {
+    for_each_client(async |case| {
         case.call("lock", json!({})).await?;
-        let fencing_token = case.status().await?.lock.last_token;
-        let force = ForceReleaseRequest { fencing_token, reason: "test".to_owned() };
-        case.admin.force_release("default", case.driver.name, &force).await?;
-        case.driver.expect_error(case.command("downgrade", json!({})), "claim-ended").await?;
-        ensure!(case.driver.holding().await? == 0);
-        Ok(())
+        case.revoke().await?;
+        case.expect_error("downgrade", json!({}), "claim-ended").await?;
+        case.expect_holding(0).await
     })
     .await
-}
-
-/// Closes a client or a session under a worker, which must have ended before the next holder begins.
-async fn close_under_worker(case: &ContractCase, op: &str) -> Result<()> {
-    // Rust has no blocks, so only the lock delay protects its work.
-    case.session(LONG_MS, if case.driver.name == "rust" { 1_500 } else { 0 }).await?;
-    let work = json!({ "worker": op, "session": "s", "rounds": 1, "work_ms": LONG_MS, "cleanup_ms": 500 });
-    case.call("work", work).await?;
-    case.driver.event(op, "step").await?;
-    let next = async { anyhow::Ok((case.take_over().await?, Timestamp::now().as_microsecond())) };
-    let (_, (rival, taken_at)) = tokio::try_join!(case.call(op, json!({ "session": "s" })), next)?;
-    ensure!(case.driver.event(op, "end").await?.at_us < taken_at, "{op}: two holders");
-    Ok(rival.release().await?)
-}
-
-#[tokio::test]
-#[ignore = "needs an outside program: make test-ecosystem"]
-async fn c12_closing_lets_the_work_end_first() -> Result<()> {
-    for_each_client(1, async |case| {
-        close_under_worker(case, "end_session").await?;
-        close_under_worker(case, "close").await
-    })
-    .await
-}
-
-#[tokio::test]
-#[ignore = "needs an outside program: make test-ecosystem"]
-async fn c12_closing_counts_as_a_loss_or_leaves_the_session_to_expire() -> Result<()> {
-    for (keep_sessions, is_rejected) in [(false, false), (false, true), (true, false)] {
-        for_each_client(1, async |case| {
-            case.session(LONG_MS, LONG_MS).await?;
-            case.call("lock", json!({ "session": "s" })).await?;
-            case.taps
-                .iter()
-                .for_each(|tap| tap.reject(is_rejected.then_some(("lost=", ErrorCode::NotCaughtUp))));
-            case.call("close", json!({ "keep_sessions": keep_sessions })).await?;
-            let lock = case.status().await?.lock;
-            let is_kept = keep_sessions || is_rejected;
-            ensure!(
-                lock.holders.len() == usize::from(is_kept) && lock.delay_remaining_ms.is_none() == is_kept,
-                "{lock:?}"
-            );
-            ensure!(case.driver.holding().await? == 0);
-            Ok(())
-        })
-        .await?;
-    }
-    Ok(())
 }

@@ -1,111 +1,88 @@
-//! One scenario for each rule of `docs/reference/client-contract.md`, which runs against every client.
+//! The scenarios for the clauses of `docs/reference/client-contract.md`. The name of each starts with its rule.
+//!
+//! A scenario runs against all clients at once, and against `holdfast lock run` where it applies. `HOLDFAST_CLIENTS` selects some of
+//! them. Each reaches the node through a tap of its own.
 
+mod acquiring;
+mod case;
+mod closing;
+mod hedging;
 mod holding;
+mod leases;
+mod live_config;
+mod outages;
+mod proxies;
+mod releasing;
 mod requests;
+mod settings;
 mod sharing;
+mod waiting;
+mod watches;
 
-use std::net::SocketAddr;
-use std::time::Duration;
+use std::collections::BTreeSet;
 
 use anyhow::{Context, Result, ensure};
-use futures_util::future::try_join_all;
-use holdfast_api::client::{Client, LockGuard, LockRequest};
-use holdfast_api::holds::LockStatus;
-use holdfast_api::query::ReadQuery;
-use holdfast_tests::harness::{Cluster, Polled, in_checkout, poll};
-use serde_json::{Value, json};
+use futures_util::future::join_all;
+use holdfast_tests::harness::{Cluster, in_checkout};
 
-use super::driver::{CLIENTS, Connection, Driver};
-use super::tap::Tap;
+use self::case::ContractCase;
+use super::driver::{CLIENTS, HOLDERS, run_all, selected};
+use super::tap::{Action, TappedRequest, at};
+use super::{EVENT_TIMEOUT, LONG_MS};
 
-/// A TTL or a wait that outlasts every scenario.
-const LONG_MS: u64 = 600_000;
-const EVENT_TIMEOUT: Duration = Duration::from_secs(20);
+/// Leaves four seconds for a renewal after it has become due.
+const TTL_MS: u64 = 6_000;
+/// Selects the attempts of an acquire.
+const CLAIMS: &str = "PUT /claims/";
+/// Selects both kinds of keepalives.
+const KEEPALIVES: &str = "POST /keepalive";
+/// The clients that have blocks, and something to close.
+const WITH_BLOCKS: [&str; 4] = ["python", "python-async", "go", "typescript"];
 
-/// One client with two endpoints, and a lock that has the client's name.
-struct ContractCase {
-    driver: Driver,
-    taps: [Tap; 2],
-    node: SocketAddr,
-    admin: Client,
+/// Runs a scenario for all clients at once.
+async fn for_each_client(scenario: impl AsyncFn(&ContractCase) -> Result<()>) -> Result<()> {
+    for_each(&CLIENTS, 1, scenario).await
 }
 
-/// Runs a scenario for all clients at once. With several nodes, their endpoints lead to a follower.
-async fn for_each_client(nodes: usize, scenario: impl AsyncFn(&ContractCase) -> Result<()>) -> Result<()> {
+/// Runs a scenario for all clients and `lock run` at once.
+async fn for_each_holder(scenario: impl AsyncFn(&ContractCase) -> Result<()>) -> Result<()> {
+    for_each(&HOLDERS, 1, scenario).await
+}
+
+/// Runs a scenario for some holders at once. With several nodes, their endpoints lead to a follower.
+async fn for_each(
+    holders: &[&'static str],
+    nodes: usize,
+    scenario: impl AsyncFn(&ContractCase) -> Result<()>,
+) -> Result<()> {
+    let names = selected(holders)?;
+    if names.is_empty() {
+        return Ok(());
+    }
     let cluster = Cluster::start(nodes).await?;
     let node = cluster.nodes()[(cluster.wait_leader().await? + 1) % nodes].addresses().api;
-    let cases = try_join_all(CLIENTS.map(async |name| {
-        let taps = [Tap::start(node).await?, Tap::start(node).await?];
-        let endpoints = taps.each_ref().map(|tap| tap.endpoint.clone());
-        let driver = Driver::start(name, Connection::Endpoints(&endpoints)).await?;
-        anyhow::Ok(ContractCase { driver, taps, node, admin: Client::new([node.to_string()])? })
-    }))
-    .await?;
-    try_join_all(cases.iter().map(async |case| scenario(case).await.context(case.driver.name)))
-        .await
-        .map(drop)
+    let cases = join_all(names.iter().map(|name| ContractCase::start(name, node))).await;
+    let run = async |case: Result<ContractCase>| {
+        let case = case?;
+        Box::pin(scenario(&case)).await.map_err(|error| case.explain(&error))
+    };
+    run_all(names.into_iter().zip(cases.into_iter().map(run))).await
 }
 
-impl ContractCase {
-    /// Completes a command. By default it names the client's lock, with a session of its own.
-    fn command(&self, op: &str, mut fields: Value) -> Value {
-        fields["op"] = json!(op);
-        if fields["lock"].is_null() {
-            fields["lock"] = json!(self.driver.name);
-        }
-        if fields["session"].is_null() && fields["ttl_ms"].is_null() {
-            fields["ttl_ms"] = json!(LONG_MS);
-        }
-        fields
-    }
-
-    async fn call(&self, op: &str, fields: Value) -> Result<Value> {
-        self.driver.call(self.command(op, fields)).await
-    }
-
-    /// Starts the session `s`, and returns its id.
-    async fn session(&self, ttl_ms: u64, lock_delay_ms: u64) -> Result<String> {
-        let command =
-            json!({ "op": "session", "session": "s", "ttl_ms": ttl_ms, "lock_delay_ms": lock_delay_ms });
-        Ok(self.driver.call(command).await?["id"].as_str().context("no id")?.to_owned())
-    }
-
-    fn requests(&self, text: &str) -> usize {
-        self.taps.iter().map(|tap| tap.count(text)).sum()
-    }
-
-    fn rival(&self) -> LockRequest {
-        self.admin.lock("default", self.driver.name)
-    }
-
-    /// Waits for the lock as another client.
-    async fn take_over(&self) -> Result<LockGuard> {
-        Ok(Box::pin(self.rival().wait(EVENT_TIMEOUT).acquire()).await?)
-    }
-
-    async fn status(&self) -> Result<LockStatus> {
-        Ok(self.admin.get_lock_status("default", self.driver.name, &ReadQuery::default()).await?.value)
-    }
-
-    async fn wait_for_queue(&self, length: usize) -> Result<()> {
-        poll("the queue", EVENT_TIMEOUT, async || match self.status().await {
-            Ok(status) if status.lock.queue.len() == length => Polled::Ready(()),
-            other => Polled::NotYet(format!("{other:?}")),
-        })
-        .await
-    }
+/// Returns the distinct paths of some requests. That of a claim or a session has its id.
+fn paths(requests: &[TappedRequest]) -> BTreeSet<&str> {
+    requests.iter().map(TappedRequest::path).collect()
 }
 
 #[test]
 #[ignore = "needs an outside program: make test-ecosystem"]
 fn every_rule_has_a_scenario() -> Result<()> {
     let page = std::fs::read_to_string(in_checkout("docs/reference/client-contract.md"))?;
-    let sources = [
-        include_str!("../contract/requests.rs"),
-        include_str!("../contract/holding.rs"),
-        include_str!("../contract/sharing.rs"),
-    ]
-    .concat();
+    let folder = in_checkout("service/holdfast/tests/blackbox/clients/contract");
+    let mut sources = String::new();
+    for file in std::fs::read_dir(folder).context("list the scenarios")? {
+        sources += &std::fs::read_to_string(file?.path())?;
+    }
     let rules: Vec<_> = page.lines().filter_map(|line| line.strip_prefix("### C")?.split_once('.')).collect();
     ensure!(!rules.is_empty());
     for (number, title) in rules {

@@ -1,9 +1,13 @@
 //! The rules for threads and processes.
 
-use anyhow::{Result, ensure};
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use reqwest::Method;
 use serde_json::json;
 
-use super::{LONG_MS, for_each_client};
+use super::case::during;
+use super::{Action, CLAIMS, LONG_MS, TTL_MS, for_each, for_each_client, paths};
 use crate::clients::journal::check_no_overlap;
 
 #[tokio::test]
@@ -11,7 +15,7 @@ use crate::clients::journal::check_no_overlap;
 async fn c13_the_users_of_a_session_take_turns() -> Result<()> {
     const WORKERS: [&str; 4] = ["a", "b", "c", "d"];
     const ROUNDS: usize = 8;
-    for_each_client(1, async |case| {
+    for_each_client(async |case| {
         case.session(LONG_MS, 0).await?;
         for worker in WORKERS {
             let work = json!({ "worker": worker, "session": "s", "rounds": ROUNDS, "work_ms": 40, "wait_ms": LONG_MS });
@@ -36,22 +40,86 @@ async fn c13_the_users_of_a_session_take_turns() -> Result<()> {
 
 #[tokio::test]
 #[ignore = "needs an outside program: make test-ecosystem"]
+async fn c13_an_acquire_is_not_sent_behind_a_wait_of_its_session() -> Result<()> {
+    for_each_client(async |case| {
+        let rival = case.take_over().await?;
+        case.session(TTL_MS, 0).await?;
+        case.call("work", json!({ "worker": "w", "session": "s", "rounds": 1, "wait_ms": LONG_MS })).await?;
+        // The second call shows that the client knows that its claim is queued.
+        case.tap.wait_success(CLAIMS).await?;
+        case.tap.wait_for("the next call of the wait", 2, CLAIMS, |_| true).await?;
+        case.expect_error("lock", json!({ "session": "s" }), "lock-held").await?;
+        case.expect_error("lock", json!({ "session": "s", "wait_ms": 700 }), "wait-timeout").await?;
+        let sent = case.tap.requests(CLAIMS);
+        ensure!(paths(&sent).len() == 1, "it has sent the claims {:?}", paths(&sent));
+        rival.release().await?;
+        case.driver.event("w", "step").await.map(drop)
+    })
+    .await
+}
+
+#[tokio::test]
+#[ignore = "needs an outside program: make test-ecosystem"]
+async fn c13_a_cycle_through_the_lock_of_another_user_is_waited_out() -> Result<()> {
+    for_each_client(async |case| {
+        // The rival holds the client's lock, and waits for that of the worker.
+        let of_worker = case.below("worker");
+        let rivals_session = case.admin.session(Duration::from_millis(LONG_MS)).start().await?;
+        let rival = Box::pin(case.rival().session(&rivals_session).acquire()).await?;
+        case.session(LONG_MS, 0).await?;
+        let work =
+            json!({ "worker": "w", "lock": of_worker, "session": "s", "rounds": 1, "work_ms": LONG_MS });
+        case.call("work", work).await?;
+        case.driver.event("w", "step").await?;
+        let claim = format!("locks/{}/claims/rival", of_worker.replace('/', "%2F"));
+        let wait = json!({ "session": rivals_session.id(), "wait_ms": 1, "keep_waiting": true });
+        case.api(Method::PUT, &claim, wait).await?;
+
+        let end_cycle = async {
+            case.tap.wait_for("retries after would-deadlock", 3, CLAIMS, |it| it.status == Some(409)).await?;
+            Ok(rival.release().await?)
+        };
+        let (granted, ()) =
+            during(case.call("lock", json!({ "session": "s", "wait_ms": LONG_MS })), end_cycle).await?;
+        case.expect_grant(&granted).await
+    })
+    .await
+}
+
+#[tokio::test]
+#[ignore = "needs an outside program: make test-ecosystem"]
+async fn c13_a_nested_acquire_does_not_queue_behind_those_that_wait_for_its_caller() -> Result<()> {
+    for_each_client(async |case| {
+        case.session(LONG_MS, 0).await?;
+        for worker in ["a", "b"] {
+            let work = json!({ "worker": worker, "session": "s", "rounds": LONG_MS, "work_ms": 100, "wait_ms": LONG_MS });
+            case.call("work", work).await?;
+        }
+        let nest = case.expect_error("nest", json!({ "session": "s", "wait_ms": LONG_MS }), "would-deadlock");
+        during(nest, case.driver.event("b", "step")).await.map(drop)
+    })
+    .await
+}
+
+#[tokio::test]
+#[ignore = "needs an outside program: make test-ecosystem"]
 async fn c14_only_a_wait_that_cannot_succeed_is_refused() -> Result<()> {
-    for_each_client(1, async |case| {
+    for_each_client(async |case| {
         case.session(LONG_MS, 0).await?;
         let nest = |fields| case.command("nest", fields);
         case.driver
             .expect_error(nest(json!({ "session": "s", "wait_ms": LONG_MS })), "would-deadlock")
             .await?;
         case.driver.call(nest(json!({ "shared": true, "wait_ms": LONG_MS }))).await?;
-        if case.driver.name != "rust" {
+        if case.name != "rust" {
             case.driver.expect_error(nest(json!({ "wait_ms": LONG_MS })), "would-deadlock").await?;
+            case.driver.expect_error(nest(json!({ "forever": true })), "would-deadlock").await?;
         }
         // Another thread could release a handle.
         case.call("lock", json!({})).await?;
         case.driver.expect_error(case.command("lock", json!({ "wait_ms": 2_500 })), "wait-timeout").await?;
         let warnings = case.driver.file("warnings");
-        ensure!(warnings.lines().count() == usize::from(case.driver.name != "rust"), "{warnings}");
+        ensure!(warnings.lines().count() == usize::from(case.name != "rust"), "{warnings}");
         Ok(())
     })
     .await
@@ -60,11 +128,8 @@ async fn c14_only_a_wait_that_cannot_succeed_is_refused() -> Result<()> {
 #[tokio::test]
 #[ignore = "needs an outside program: make test-ecosystem"]
 async fn c15_a_forked_child_has_only_its_own_sessions() -> Result<()> {
-    for_each_client(1, async |case| {
-        // The runtimes of the other languages do not survive a fork.
-        if !case.driver.name.starts_with("python") {
-            return Ok(());
-        }
+    // The runtimes of the other languages do not survive a fork.
+    for_each(&["python", "python-async"], 1, async |case| {
         case.session(LONG_MS, 0).await?;
         let granted = case.call("lock", json!({ "session": "s" })).await?;
         let child = case.call("fork", json!({ "session": "s" })).await?;
@@ -72,6 +137,26 @@ async fn c15_a_forked_child_has_only_its_own_sessions() -> Result<()> {
         ensure!(child["token"].as_u64() > granted["token"].as_u64(), "{child}");
         ensure!(case.driver.holding().await? == 1 && case.status().await?.lock.holders.len() == 1);
         Ok(())
+    })
+    .await
+}
+
+#[tokio::test]
+#[ignore = "needs an outside program: make test-ecosystem"]
+async fn c16_a_wait_with_the_context_of_a_block_ends_when_its_lock_is_lost() -> Result<()> {
+    // The blocks of the other clients have neither a context nor a signal.
+    for_each(&["go", "typescript"], 1, async |case| {
+        case.tap.on(CLAIMS, Action::HoldResponse);
+        let revoke_outer = async {
+            case.wait_for_holder().await?;
+            case.queue_rival().await?;
+            case.tap.clear();
+            case.wait_for_queue(2).await.context("the inner acquire does not wait behind the rival")?;
+            case.revoke().await
+        };
+        let nest = case.expect_failure("nest", json!({ "shared": true, "ttl_ms": TTL_MS, "forever": true }));
+        during(nest, revoke_outer).await?;
+        case.wait_for_queue(0).await.map(drop)
     })
     .await
 }
