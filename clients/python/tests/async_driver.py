@@ -20,7 +20,7 @@ async def acquire(command):
     except asyncio.TimeoutError:
         return {"cancelled": True}
     driver.locks[command.lock] = lock
-    return {"token": lock.token}
+    return {"token": lock.tokens[command.lock]}
 
 
 async def block(command, lock):

@@ -26,7 +26,7 @@ def acquire(command):
         if not lock.held:
             return {"cancelled": True}
     driver.locks[command.lock] = lock
-    return {"token": lock.token}
+    return {"token": lock.tokens[command.lock]}
 
 
 def block(command, lock):

@@ -70,7 +70,7 @@ async def attempt(settings: Settings, pool: Pool, call: Call, endpoint: int, wai
     pool.put_back(route, context, connection)
     if response.is_success:
         return Reply(response, body, endpoint, sent_at)
-    if failure := _problem(response.status_code, body):
+    if failure := _problem(response, body):
         return failure
     if has_cluster_id and response.status_code < 500:
         message = f"{route}: status {response.status_code} without a Holdfast problem document"
@@ -104,11 +104,14 @@ async def _name_server(name: str, event: str, arguments: dict[str, Any]) -> None
 
 async def _read(call: Call, response: httpx.Response) -> bytes:
     body = bytearray()
-    async for chunk in response.aiter_raw():
-        body += chunk
-        call.received_bytes += len(chunk)
-        if len(body) > BODY_BYTES_MAX:
-            raise httpx.ReadError(f"the response is larger than {BODY_BYTES_MAX} bytes")
+    call.arriving += 1
+    try:
+        async for chunk in response.aiter_raw():
+            body += chunk
+            if len(body) > BODY_BYTES_MAX:
+                raise httpx.ReadError(f"the response is larger than {BODY_BYTES_MAX} bytes")
+    finally:
+        call.arriving -= 1
     return bytes(body)
 
 
@@ -125,15 +128,17 @@ def _foreign(route: Route, status: int) -> Failure:
     return Failure(UnreachableError(message) if status >= 500 else ForeignResponseError(message), is_uncertain=True)
 
 
-def _problem(status: int, body: bytes) -> Failure | None:
+def _problem(response: httpx.Response, body: bytes) -> Failure | None:
     """Classifies a problem document by its status and its fields, so that unknown codes need no special case."""
     try:
         error = from_problem(json.loads(body))
         retry_after = float(error.problem.get("retry_after_ms") or 0) / 1000
     except (LookupError, TypeError, ValueError, RecursionError):
         return None
-    if error.status != status:
+    if error.status != (status := response.status_code):
         return None
+    if not retry_after and (seconds := response.headers.get("Retry-After", "")).isdecimal():
+        retry_after = float(seconds)
     if error.applied == "unknown" or error.code == "idempotency-in-flight":
         may_retry = error.code == "outcome-unknown" or error.problem.get("retryable") is True
         is_final = not may_retry or error.problem.get("replayable") is False

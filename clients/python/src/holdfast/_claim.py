@@ -188,7 +188,7 @@ class ClaimHolder(Holder):
         while self.session:
             ahead = want.ahead(list(self.session.claims.values()))
             if not self._wait:
-                if any(it.is_held_back for it in ahead):
+                if any(map(want.is_behind, ahead)):
                     raise from_problem(_HELD | {"detail": f"another user of the session waits for {self.description}"})
                 return  # The server knows whether they really have to wait.
             if not (nearest := next(ahead, None)):

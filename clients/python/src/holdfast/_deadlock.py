@@ -38,6 +38,10 @@ class Want:
     def overlaps(self, other: "Want") -> bool:
         return not self.locks.keys().isdisjoint(other.locks)
 
+    def is_behind(self, earlier: "Want") -> bool:
+        """Returns whether this certainly cannot be granted while the earlier one waits."""
+        return earlier.is_held_back or self._conflict([earlier]) is not None
+
     def enclosing(self, wants: list["Want"]) -> "Want | None":
         """Returns a conflicting lock whose block cannot end before this wait does."""
         outer = [it for it in wants if it.is_held and not it.ends_by_itself and not it.is_done()]

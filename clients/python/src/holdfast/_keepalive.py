@@ -7,7 +7,7 @@ from typing import Any
 from . import _clock
 from ._errors import ForeignResponseError, HoldfastError, ProblemError, ProtocolError, decoding, has_code
 from ._lease import Grant, Lease
-from ._transport import HEDGE_DELAY, IN_FLIGHT_MAX, Transport
+from ._transport import HEDGE_DELAY, Transport
 from ._wire import Call, Reply, integer, path
 
 _SHARED_MAX = 256
@@ -71,7 +71,7 @@ class Renewer:
         missing = {it.session: it for it in leases}
         try:
             if len(leases) > 1:
-                call = _call(self._transport, path("keepalives"), self._shortest_ttl, is_persistent=True)
+                call = _call(path("keepalives"), self._shortest_ttl, is_persistent=True)
                 call.body = {"sessions": list(missing)}
                 call.has_fallback = True
                 reply = await self._transport.send(call)
@@ -137,17 +137,15 @@ async def keepalive(
     transport: Transport, session: str, ttl: float, *, is_persistent: bool = False
 ) -> tuple[float, set[Grant]]:
     """Returns when the successful attempt was sent, and the claims that the session holds."""
-    call = _call(transport, path("sessions", session, "keepalive"), ttl, is_persistent=is_persistent)
+    call = _call(path("sessions", session, "keepalive"), ttl, is_persistent=is_persistent)
     reply = await transport.send(call)
     with decoding():
         return reply.sent_at, _grants(reply.json())
 
 
-def _call(transport: Transport, target: str, ttl: float, *, is_persistent: bool) -> Call:
+def _call(target: str, ttl: float, *, is_persistent: bool) -> Call:
     hedge = max(HEDGE_DELAY, ttl / 40)
     call = Call("POST", target, "id", hedge=hedge, is_persistent=is_persistent)
-    # The oldest attempt ends in time to make room for the next hedge.
-    call.attempt_timeout = min(transport.settings.attempt_timeout, hedge * IN_FLIGHT_MAX)
     if is_persistent:
         call.deadline = min(ttl, _CALL_MAX)
     return call

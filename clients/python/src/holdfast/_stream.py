@@ -79,7 +79,8 @@ class Stream:
                         if event:
                             yield event
             except HoldfastError as error:
-                if has_worked and has_code(error, "unauthenticated") and settings.credential_can_change:
+                # A stream also ends with this when a credential expires that a new connection does not use.
+                if has_code(error, "unauthenticated") and (reply or (has_worked and settings.credential_can_change)):
                     expires_at = expires_at or _clock.now() + settings.deadline
                 elif not (has_worked or reply) or not is_transient(error):
                     raise

@@ -26,7 +26,7 @@ OVERDUE = 1.0
 """The delay before a write to a session or claim is hedged."""
 _HEDGE_SPACING = 0.02
 """The time between any two hedges of a client. Responses may be late because its own event loop is overloaded."""
-IN_FLIGHT_MAX = 12
+_IN_FLIGHT_MAX = 12
 # The server returns these only after it has looked up the idempotency key, so they cover earlier attempts too.
 _RECORDED_CODES = ("revision-mismatch", "stale-token", "session-not-found", "session-expired")
 
@@ -92,7 +92,7 @@ class _Attempts:
             while _clock.now() < expires_at and not self.pool.is_closed:
                 if not self.in_flight or (self.hedge_due and self.hedge_due.done()):
                     self._start()
-                if call.hedge and not self.hedge_due and len(self.in_flight) < IN_FLIGHT_MAX:
+                if call.hedge and not self.hedge_due and len(self.in_flight) < _IN_FLIGHT_MAX:
                     self.hedge_due = self.pool.spawn(self._hedge_trigger(call.hedge))
                 awaited: list[asyncio.Task[object]] = [*self.in_flight, *filter(None, [self.hedge_due])]
                 await _clock.wait(awaited, expires_at)
@@ -134,10 +134,8 @@ class _Attempts:
         self.next = (self.next + 1) % self.endpoints
 
     async def _hedge_trigger(self, delay: float) -> None:
-        received_bytes = self.call.received_bytes
         await asyncio.sleep(self._remaining_wait() + delay)
-        while received_bytes < self.call.received_bytes:
-            received_bytes = self.call.received_bytes
+        while self.call.arriving:
             await asyncio.sleep(delay)
         if not self.call.is_persistent:  # Renewals are few, and cannot wait behind hundreds of other calls.
             async with self.pool.hedge_turn:
