@@ -11,7 +11,7 @@ import {
 } from "../errors.js";
 import { firstAborted, onAbort, type Signals, throwIfAborted } from "../signals.js";
 import type { Endpoint, Failure, Reply, Request } from "./endpoint.js";
-import { problemOf } from "./replies.js";
+import { problemOf, retryAfterMsOf } from "./replies.js";
 import type { Lane, Transport } from "./transport.js";
 
 /** The hedge delay for requests about sessions and claims, other than keepalives. */
@@ -139,10 +139,10 @@ export class Call {
       return;
     }
     const { lane, waitUntil, background = false } = this.#policy;
-    const isOneOfMany = (lane ?? waitUntil) !== undefined && this.#transport.calls > BUSY_CALLS;
-    const inFlightMax = isOneOfMany ? 2 : IN_FLIGHT_MAX;
-    // The newest give way, so that the oldest can still get a slow response.
-    this.#inFlight.slice(inFlightMax - 1).forEach((newer) => this.#abandon(newer));
+    if ((lane ?? waitUntil) !== undefined && this.#transport.calls > BUSY_CALLS) {
+      // The newest give way, so that the oldest can still get a slow response.
+      this.#inFlight.slice(1).forEach((newer) => this.#abandon(newer));
+    }
     const destroy = endpoint.attempt(this.#request, {
       background,
       onConnected: () => this.#onConnected(attempt),
@@ -174,7 +174,15 @@ export class Call {
 
   #scheduleNext(previous: Endpoint, delayMs: number): void {
     this.#cancelNext?.();
-    this.#cancelNext = at(now() + delayMs, () => this.#repeat(this.#transport.after(previous)), this.#policy);
+    this.#cancelNext = at(now() + delayMs, () => this.#next(previous), this.#policy);
+  }
+
+  #next(previous: Endpoint): void {
+    if (this.#inFlight.length < IN_FLIGHT_MAX) {
+      this.#repeat(this.#transport.after(previous));
+    } else {
+      this.#scheduleNext(previous, this.#policy.hedgeMs ?? HEDGE_MS);
+    }
   }
 
   #onConnected(attempt: Attempt): void {
@@ -218,7 +226,7 @@ export class Call {
     this.#mayBeApplied ||= problem !== undefined && problem.applied !== "no";
     if (problem !== undefined && this.#isRetried(problem, reply)) {
       this.#problem = problem;
-      this.#retry(attempt, { message: problem.code, isPermanent: false }, problem.retry_after_ms);
+      this.#retry(attempt, { message: problem.code, isPermanent: false }, retryAfterMsOf(reply, problem));
       return;
     }
     this.#transport.responded(reply);

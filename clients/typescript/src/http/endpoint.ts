@@ -134,12 +134,16 @@ export class Endpoint {
         hooks.onReply({ ...head, body: Buffer.alloc(0) });
         return;
       }
-      const chunks: Buffer[] = [];
-      stream.on("data", (chunk: Buffer) => {
-        chunks.push(chunk);
+      function reportProgress(): void {
         if (!stream.complete && stream.headers["cluster-id"] !== undefined) {
           hooks.onProgress();
         }
+      }
+      reportProgress();
+      const chunks: Buffer[] = [];
+      stream.on("data", (chunk: Buffer) => {
+        chunks.push(chunk);
+        reportProgress();
       });
       stream.on("end", () => hooks.onReply({ ...head, body: Buffer.concat(chunks) }));
     });

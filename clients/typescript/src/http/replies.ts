@@ -24,6 +24,12 @@ export function problemOf(reply: Reply): Problem | undefined {
   }
 }
 
+/** The body has the time in milliseconds, and the header in whole seconds. */
+export function retryAfterMsOf(reply: Reply, problem: Problem): number | undefined {
+  const seconds = reply.headers["retry-after"] ?? "";
+  return problem.retry_after_ms ?? (/^\d+$/.test(seconds) ? Number(seconds) * 1000 : undefined);
+}
+
 export function modRevisionOf(reply: Reply): number {
   return Number(reply.headers.etag?.replace(/\D/g, ""));
 }
