@@ -76,8 +76,10 @@ def test_a_response_that_is_arriving_is_not_hedged():
     async def serve(reader, writer):
         connections.append(writer)
         await reader.readuntil(b"\r\n\r\n")
-        writer.write(b"HTTP/1.1 201 Created\r\nCluster-Id: c\r\nContent-Length: 16\r\n\r\n")
-        await asyncio.sleep(1.5)
+        writer.write(b"HTTP/1.1 201 Created\r\nCluster-Id: c\r\nContent-Length: 46\r\n\r\n")
+        for _ in range(30):
+            writer.write(b" ")
+            await asyncio.sleep(0.05)
         writer.write(b'{"ttl_ms":60000}')
         writer.close()
 

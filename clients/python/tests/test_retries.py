@@ -76,6 +76,13 @@ def test_at_the_deadline_one_lost_response_leaves_the_outcome_unknown(fake, conn
         connect(fake(late).url).put("k", "v")
 
 
+def test_the_header_retry_after_sets_the_pause(fake, connect):
+    server = fake(script((*NO_LEADER, {"Retry-After": "3600"})))
+    with pytest.raises(holdfast.ProblemError, match="no-leader"):
+        connect(server.url).put("k", "v")
+    assert len(server.requests) == 3
+
+
 def test_a_call_fails_over_and_the_next_one_starts_at_the_good_endpoint(fake, connect):
     with socket.socket() as refusing:
         refusing.bind(("127.0.0.1", 0))

@@ -104,14 +104,11 @@ async def _name_server(name: str, event: str, arguments: dict[str, Any]) -> None
 
 async def _read(call: Call, response: httpx.Response) -> bytes:
     body = bytearray()
-    call.arriving += 1
-    try:
-        async for chunk in response.aiter_raw():
-            body += chunk
-            if len(body) > BODY_BYTES_MAX:
-                raise httpx.ReadError(f"the response is larger than {BODY_BYTES_MAX} bytes")
-    finally:
-        call.arriving -= 1
+    async for chunk in response.aiter_raw():
+        body += chunk
+        call.received_bytes += len(chunk)
+        if len(body) > BODY_BYTES_MAX:
+            raise httpx.ReadError(f"the response is larger than {BODY_BYTES_MAX} bytes")
     return bytes(body)
 
 

@@ -33,6 +33,8 @@ class Pool:
     def __init__(self, *, is_closed: bool) -> None:
         self.is_closed = is_closed
         self.hedge_turn = asyncio.Lock()
+        self.hedges: set[asyncio.Task[Any]] = set()
+        """The attempts in flight that began beside an earlier one, except for renewals."""
         self.paces: defaultdict[str, Pace] = defaultdict(Pace)
         """One for each method, so that a release does not wait behind a burst of acquires."""
         self.lines: dict[Hashable, Line] = {}

@@ -25,7 +25,7 @@ HEDGE_DELAY = 0.25
 OVERDUE = 1.0
 """The delay before a write to a session or claim is hedged."""
 _HEDGE_SPACING = 0.02
-"""The time between any two hedges of a client. Responses may be late because its own event loop is overloaded."""
+"""The time between two hedges of a client, for each that is in flight. Responses may be late because of overload."""
 _IN_FLIGHT_MAX = 12
 # The server returns these only after it has looked up the idempotency key, so they cover earlier attempts too.
 _RECORDED_CODES = ("revision-mismatch", "stale-token", "session-not-found", "session-expired")
@@ -130,16 +130,21 @@ class _Attempts:
         self._cancel_hedge()
         settings = self.transport.settings
         task = self.pool.spawn(attempt(settings, self.pool, self.call, self.next, self._remaining_wait()))
+        if self.in_flight and not self.call.is_persistent:
+            self.pool.hedges.add(task)
+            task.add_done_callback(self.pool.hedges.discard)
         self.in_flight[task] = self.next
         self.next = (self.next + 1) % self.endpoints
 
     async def _hedge_trigger(self, delay: float) -> None:
+        received_bytes = self.call.received_bytes
         await asyncio.sleep(self._remaining_wait() + delay)
-        while self.call.arriving:
+        while received_bytes < self.call.received_bytes:
+            received_bytes = self.call.received_bytes
             await asyncio.sleep(delay)
         if not self.call.is_persistent:  # Renewals are few, and cannot wait behind hundreds of other calls.
             async with self.pool.hedge_turn:
-                await asyncio.sleep(_HEDGE_SPACING)
+                await asyncio.sleep(_HEDGE_SPACING * (1 + len(self.pool.hedges)))
 
     def _cancel_hedge(self) -> None:
         if self.hedge_due:

@@ -37,8 +37,8 @@ class Call:
     has_fallback: bool = False
     """Whether overload ends the call, because the caller has another request that the node must accept."""
     is_stream: bool = False
-    arriving: int = 0
-    """The number of responses whose body is being read."""
+    received_bytes: int = 0
+    """Grows while a response is arriving."""
 
 
 @dataclass
