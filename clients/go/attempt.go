@@ -11,6 +11,7 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptrace"
+	"strconv"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -56,8 +57,8 @@ type outcome struct {
 	retryAfter time.Duration
 }
 
-// attempt sends a request to one endpoint. It sets arriving whenever a part of a node's response arrives.
-func (t *transport) attempt(ctx context.Context, r *request, endpoint int, arriving *atomic.Bool) outcome {
+// attempt sends a request to one endpoint. It counts in arriving while it reads the body of a node's response.
+func (t *transport) attempt(ctx context.Context, r *request, endpoint int, arriving *atomic.Int32) outcome {
 	body, wait := r.body, r.restOfWait()
 	if r.waitingBody != nil {
 		body = r.waitingBody(wait)
@@ -104,7 +105,9 @@ func (t *transport) attempt(ctx context.Context, r *request, endpoint int, arriv
 		case isStream:
 			err = ctx.Err() // the stream arrived too late to be kept
 		case result.clusterID() != "":
-			result.body, err = readAtMost(progressReader{reply.Body, arriving}, responseBytesMax)
+			arriving.Add(1)
+			result.body, err = readAtMost(reply.Body, responseBytesMax)
+			arriving.Add(-1)
 		case result.status >= 400: // a node that has no cluster yet is known by its problem document
 			result.body, err = readAtMost(reply.Body, responseBytesMax)
 		}
@@ -124,20 +127,6 @@ func (t *transport) attempt(ctx context.Context, r *request, endpoint int, arriv
 	o := classify(result, base)
 	o.uncertain = o.uncertain || connections.Load() > 1
 	return o
-}
-
-// progressReader records that data has arrived.
-type progressReader struct {
-	io.Reader
-	arriving *atomic.Bool
-}
-
-func (r progressReader) Read(into []byte) (int, error) {
-	n, err := r.Reader.Read(into)
-	if err == nil {
-		r.arriving.Store(true)
-	}
-	return n, err
 }
 
 // isTLSFault reports whether a connection has failed because of the client's settings.
@@ -169,12 +158,17 @@ func classify(r *response, endpoint string) outcome {
 		return outcome{err: failure(AppliedUnknown, ErrProtocol, "status %d without a problem document", r.status)}
 	}
 	p.clusterID, p.problem, p.reason = r.clusterID(), string(r.body), p.Reason
+	if seconds, err := strconv.ParseUint(r.header.Get("Retry-After"), 10, 32); err == nil && p.RetryAfterMS == 0 {
+		p.RetryAfterMS = int64(seconds) * 1000
+	}
 	o := outcome{err: &p.Error, retryAfter: time.Duration(min(p.RetryAfterMS, 60_000)) * time.Millisecond}
 	switch {
 	case p.Applied == AppliedYes:
 	case p.Applied != AppliedNo || r.status == http.StatusGatewayTimeout || p.Code == "idempotency-in-flight":
 		p.Applied, o.uncertain = AppliedUnknown, true
-		p.Retryable = p.Retryable && (p.Replayable == nil || *p.Replayable)
+		if p.Replayable != nil {
+			p.Retryable = *p.Replayable
+		}
 		o.retry = p.Retryable
 	default:
 		o.retry = p.Retryable && (r.status == http.StatusTooManyRequests || r.status >= 500 && r.status != http.StatusInsufficientStorage)

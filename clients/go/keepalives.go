@@ -177,12 +177,11 @@ func (r *renewer) renewQueued() {
 func (t *transport) keepalive(path string, ttl, shortestTTL time.Duration) request {
 	delay := max(hedgeDelay, shortestTTL/40)
 	return request{
-		method:         http.MethodPost,
-		path:           path,
-		timeout:        ttl,
-		attemptTimeout: min(t.attemptTimeout, ttl/3),
-		hedge:          delay,
-		pauseMax:       delay,
-		persistent:     true,
+		method:     http.MethodPost,
+		path:       path,
+		timeout:    ttl,
+		hedge:      delay,
+		pauseMax:   delay,
+		persistent: true,
 	}
 }

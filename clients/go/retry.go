@@ -116,7 +116,7 @@ func (t *transport) round(ctx context.Context, r *request, endpoint int) outcome
 	defer close(finished)
 	inFlight := 0
 	uncertain := false
-	var arriving atomic.Bool
+	var arriving atomic.Int32
 	var due <-chan time.Time
 	start := func(endpoint int) {
 		inFlight++
@@ -143,7 +143,7 @@ func (t *transport) round(ctx context.Context, r *request, endpoint int) outcome
 		}
 		select {
 		case <-hedges:
-			if arriving.Swap(false) {
+			if arriving.Load() > 0 {
 				due = time.After(r.hedge)
 			} else if ctx.Err() == nil {
 				t.closeIdleConnections()
