@@ -1,16 +1,19 @@
 //! The commands of `clients/DRIVER.md` for the Rust client.
 
+mod interruptions;
+mod live;
 mod worker;
 
 use std::collections::BTreeMap;
 use std::io::Write as _;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use holdfast_api::ErrorCode;
 use holdfast_api::client::{
-    Client, ClientError, LockGuard, LockRequest, Lost, Session, TxnOptions, Watch, WatchError, WatchItem,
-    WriteCondition, WriteOptions,
+    Client, ClientError, ConfigError, LiveConfig, LockGuard, LockRequest, Lost, Session, TxnOptions, Watch,
+    WatchError, WatchItem, WriteCondition, WriteOptions,
 };
 use holdfast_api::config::{ConfigItem, ETag, WriteGuard};
 use holdfast_api::query::{Initial, ReadQuery, WatchQuery};
@@ -31,6 +34,8 @@ struct DriverCommand {
     if_revision: Option<u64>,
     ttl_ms: u64,
     wait_ms: u64,
+    forever: bool,
+    also: Vec<String>,
     session: Option<String>,
     lock_delay_ms: u64,
     shared: bool,
@@ -42,6 +47,12 @@ struct DriverCommand {
     rounds: u64,
     work_ms: u64,
     cleanup_ms: u64,
+    seed: u64,
+    prefixes: Vec<String>,
+    release: Option<String>,
+    cache: Option<PathBuf>,
+    reject: Option<String>,
+    health_file: Option<PathBuf>,
 }
 
 struct RustDriver {
@@ -49,12 +60,14 @@ struct RustDriver {
     locks: BTreeMap<String, LockGuard>,
     sessions: BTreeMap<String, Session>,
     watch: Option<Box<Watch<Change>>>,
+    live: Option<LiveConfig<Value>>,
 }
 
 #[tokio::main(worker_threads = 2)]
 async fn main() -> Result<()> {
     let client = Client::from_environment()?;
-    let mut driver = RustDriver { client, locks: BTreeMap::new(), sessions: BTreeMap::new(), watch: None };
+    let mut driver =
+        RustDriver { client, locks: BTreeMap::new(), sessions: BTreeMap::new(), watch: None, live: None };
     // This thread may block, because the client's tasks run on the workers.
     for line in std::io::stdin().lines() {
         let result = Box::pin(driver.execute(&serde_json::from_str(&line?)?)).await?;
@@ -63,21 +76,25 @@ async fn main() -> Result<()> {
     Ok(())
 }
 
-const fn reason(lost: Lost) -> &'static str {
-    match lost {
+/// Waits for the loss of the lock, and names its reason.
+async fn reason(guard: &LockGuard) -> &'static str {
+    match guard.lost().await {
         Lost::LeaseRanOut => "deadline",
+        Lost::GivenUp if guard.is_overdue() => "deadline",
         Lost::SessionEnded | Lost::ClaimEnded => "revoked",
         Lost::GivenUp => "closed",
     }
 }
 
 impl RustDriver {
-    fn request(&self, command: &DriverCommand) -> LockRequest {
+    fn request(&self, lock: &str, command: &DriverCommand) -> LockRequest {
+        let wait = if command.forever { Duration::MAX } else { Duration::from_millis(command.wait_ms) };
         let mut request = self
             .client
-            .lock(NAMESPACE, &command.lock)
+            .lock(NAMESPACE, lock)
+            .also(&command.also)
             .ttl(Duration::from_millis(command.ttl_ms))
-            .wait(Duration::from_millis(command.wait_ms))
+            .wait(wait)
             .min_hold(Duration::from_millis(command.min_hold_ms));
         if let Some(session) = command.session.as_ref().and_then(|name| self.sessions.get(name)) {
             request = request.session(session);
@@ -90,17 +107,21 @@ impl RustDriver {
 
     async fn execute(&mut self, command: &Value) -> Result<Value> {
         self.dispatch(DriverCommand::deserialize(command)?).await.or_else(|error| {
-            let code = match (error.downcast_ref::<ClientError>(), error.downcast_ref::<WatchError>()) {
-                (Some(error), _) => error.code(),
-                (_, Some(error)) => error.code(),
-                (None, None) => return Err(error),
+            let code = if let Some(error) = error.downcast_ref::<ClientError>() {
+                error.code()
+            } else if let Some(error) = error.downcast_ref::<WatchError>() {
+                error.code()
+            } else if let Some(error) = error.downcast_ref::<ConfigError>() {
+                if let ConfigError::Request(error) = error { error.code() } else { None }
+            } else {
+                return Err(error);
             };
             Ok(json!({ "error": { "code": code.map_or("", ErrorCode::as_str), "message": error.to_string() } }))
         })
     }
 
     async fn dispatch(&mut self, command: DriverCommand) -> Result<Value> {
-        let request = self.request(&command);
+        let request = self.request(&command.lock, &command);
         let lock = command.lock.clone();
         Ok(match command.op.as_str() {
             "session" => {
@@ -128,7 +149,7 @@ impl RustDriver {
                 let held = self.locks.iter().filter(|(_, guard)| guard.is_held());
                 json!({ "locks": held.map(|(name, _)| name).collect::<Vec<_>>() })
             }
-            "lost" => json!({ "reason": reason(self.locks[&lock].lost().await) }),
+            "lost" => json!({ "reason": reason(&self.locks[&lock]).await }),
             "downgrade" => {
                 self.locks[&lock].downgrade().await?;
                 json!({})
@@ -139,9 +160,23 @@ impl RustDriver {
             }
             "nest" => {
                 let outer = request.acquire().await?;
-                let inner = self.request(&command).acquire().await;
+                let inner = self.request(&command.lock, &command).acquire().await;
                 outer.release().await?;
                 inner?.release().await?;
+                json!({})
+            }
+            "interrupt" => {
+                let requests: Vec<_> =
+                    (0..10).map(|at| self.request(&format!("{lock}/{at}"), &command)).collect();
+                json!({ "interrupted": interruptions::run(&requests, command.rounds, command.seed).await })
+            }
+            "live" => {
+                self.live = Some(live::start(&self.client, command).await?);
+                json!({})
+            }
+            "config" => json!({ "config": *self.live.as_ref().context("no live config")?.get() }),
+            "end_live" => {
+                self.live.take().context("no live config")?.close().await;
                 json!({})
             }
             // A Rust program has only its sessions and guards to close.
@@ -151,7 +186,12 @@ impl RustDriver {
                         session.end().await?;
                     }
                 }
-                self.locks.clear();
+                for guard in std::mem::take(&mut self.locks).into_values() {
+                    if command.keep_sessions {
+                        guard.detach();
+                    }
+                }
+                self.client.finish_clean_up().await;
                 json!({})
             }
             "release" => {

@@ -35,8 +35,7 @@ impl LockWorker {
 
     async fn run(self, request: LockRequest) {
         for _ in 0..self.command.rounds {
-            let claim = format!("{:032x}", rand::random::<u128>());
-            let guard = match Box::pin(request.clone().claim(claim).acquire()).await {
+            let guard = match Box::pin(request.clone().acquire()).await {
                 Ok(guard) => guard,
                 Err(error) => {
                     let code = error.code().map_or("", ErrorCode::as_str);
@@ -66,7 +65,7 @@ impl LockWorker {
         loop {
             let now = Timestamp::now();
             if !guard.is_held() {
-                self.record("lost", now, json!({ "token": token, "reason": reason(guard.lost().await) }));
+                self.record("lost", now, json!({ "token": token, "reason": reason(guard).await }));
                 sleep(Duration::from_millis(self.command.cleanup_ms)).await;
                 return false;
             }

@@ -1,90 +1,141 @@
-//! The request that acquires a lock, leadership or a lock set.
+//! The calls that acquire a lock, leadership or a lock set.
 //!
-//! A node that holds a waiting request is silent, and so is a frozen one. To tell them apart, the client
-//! reads the claim on another connection while it waits, and repeats the request once the response is
-//! overdue. The claim keeps its id, and so its position in the queue.
+//! A node that holds a waiting request is silent, and so is a frozen one. A wait is therefore a series of short calls, each
+//! of which must get a response. They repeat one claim id, which keeps its position in the queue.
 
-use std::time::Duration;
+use std::{fmt, sync::Arc, time::Duration};
 
 use reqwest::Method;
-use serde::{Deserialize, Serialize};
-use tokio::time::Instant;
+use serde_json::{Value, json};
 
 use crate::{
-    ErrorCode,
-    claims::ClaimRequest,
-    client::{Call, Client, ClientError, Sleep, hedge::Hedge, read_json, transport::CallResponse},
+    Applied, ErrorCode, Problem,
+    claims::{ClaimRequest, ClaimView, EndReason, QueuedClaim},
+    client::{
+        Call, Client, ClientError,
+        clock::CallDeadline,
+        holds::undecided,
+        millis, read_json,
+        transport::CallResponse,
+        wait::{CALL_WAIT_MIN, Wait},
+    },
+    lock_sets::LockSetRequest,
 };
 
-/// The interval between checks grows by a step for every so many claims ahead: the server counts them all.
-const POSITIONS_PER_STEP: u32 = 100;
+/// The longest wait of one call. Proxies commonly close a connection that is silent for 30 or 60 s.
+const CALL_WAIT_MAX: Duration = Duration::from_secs(5);
+/// The interval at which a waiter whose credential has expired tries the one in its file.
+const CREDENTIAL_RETRY_PERIOD: Duration = Duration::from_secs(1);
 
-/// The fields of a claim or lock set that a check needs.
-#[derive(Deserialize)]
-struct ClaimProbe {
-    state: String,
-    session: Option<String>,
-    #[serde(default)]
-    position: u32,
+/// The callback for a claim that is still queued.
+#[derive(Clone)]
+pub(super) struct OnQueued(pub(super) Arc<dyn Fn(&QueuedClaim) + Send + Sync>);
+
+impl fmt::Debug for OnQueued {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("OnQueued")
+    }
 }
 
-/// An acquire request without its body.
+/// An acquire request, which is the same for all calls of its wait.
+#[derive(Clone)]
 pub(super) struct AcquireCall {
     /// The path of the claim.
     pub(super) path: String,
+    pub(super) body: Value,
     /// The claim that the same request releases.
     pub(super) release: Option<String>,
-    pub(super) wait: Duration,
-    /// Whether the claim creates its own session, which the server renews only while a request waits.
-    pub(super) has_own_session: bool,
+    pub(super) wait: Wait,
+    /// The TTL of the claim's session, if it is known.
+    pub(super) ttl: Option<Duration>,
+    pub(super) on_queued: Option<OnQueued>,
 }
 
 impl AcquireCall {
-    pub(super) fn of_claim(path: String, request: &ClaimRequest, release: Option<&str>) -> Self {
-        Self {
-            path,
-            release: release.map(str::to_owned),
-            wait: Duration::from_millis(request.wait_ms),
-            has_own_session: request.session.is_none(),
+    pub(super) fn of_claim(path: String, request: &ClaimRequest) -> Self {
+        let ttl = request.ttl_ms.map(Duration::from_millis);
+        Self { ttl, ..Self::new(path, json!(request), request.wait_ms) }
+    }
+
+    pub(super) fn of_set(path: String, request: &LockSetRequest) -> Self {
+        Self::new(path, json!(request), request.wait_ms)
+    }
+
+    fn new(path: String, body: Value, wait_ms: u64) -> Self {
+        let wait = Wait::start(Duration::from_millis(wait_ms));
+        Self { path, body, release: None, wait, ttl: None, on_queued: None }
+    }
+
+    /// Returns the wait of the next call. The server renews a claim's own session only while a request waits, so a frozen node
+    /// must be noticed well within the TTL.
+    fn next_wait(&self) -> Duration {
+        let longest = self.ttl.map_or(CALL_WAIT_MAX, |ttl| (ttl / 3).clamp(CALL_WAIT_MIN, CALL_WAIT_MAX));
+        self.wait.left.min(longest)
+    }
+
+    fn call(&self, wait: Duration, is_last: bool) -> Call {
+        let mut body = self.body.clone();
+        if !wait.is_zero() {
+            body["wait_ms"] = millis(wait).into();
         }
+        if !is_last {
+            body["keep_waiting"] = true.into();
+        }
+        let query = self.release.as_ref().map(|claim| format!("?release={claim}")).unwrap_or_default();
+        Call::by_id(Method::PUT, self.path.clone() + &query).with_json(&body).with_wait(wait)
     }
 }
 
 impl Client {
-    pub(super) async fn send_acquire(
-        &self,
-        acquire: AcquireCall,
-        body: &(impl Serialize + Sync),
-    ) -> Result<CallResponse, ClientError> {
-        let query = acquire.release.as_ref().map(|claim| format!("?release={claim}")).unwrap_or_default();
-        let call =
-            Call::by_id(Method::PUT, acquire.path.clone() + &query).with_json(body).with_wait(acquire.wait);
-        let started_at = Instant::now();
-        let overdue = || -> Sleep<'_> { Box::pin(self.response_overdue(&acquire, started_at)) };
-        self.send_hedged(call, Hedge::When(&overdue)).await
-    }
-
-    /// Resolves when the cluster is reachable and has no reason to hold the request.
-    async fn response_overdue(&self, acquire: &AcquireCall, started_at: Instant) {
-        let mut interval = self.timeouts.overdue;
+    /// Sends the claim, and waits until it is granted, has ended or is rejected, or the limit has passed.
+    pub(super) async fn send_acquire(&self, mut acquire: AcquireCall) -> Result<CallResponse, ClientError> {
+        let client = self.during(acquire.wait);
+        // A first call that only joins the queue reports the position at once.
+        let mut wait = if acquire.on_queued.is_some() { Duration::ZERO } else { acquire.next_wait() };
+        let mut may_exist = false;
+        let mut credential_deadline = None;
         loop {
-            tokio::time::sleep(interval).await;
-            let read = Call::get(acquire.path.clone());
-            let reply = self.send_hedged(read, Hedge::After(self.timeouts.hedge)).await;
-            let ClaimProbe { state, session, position } = match reply.and_then(|reply| read_json(&reply)) {
-                Ok(response) => response.value,
-                Err(error) if error.code() == Some(ErrorCode::ClaimNotFound) => return,
-                Err(_) => continue,
-            };
-            if state != "queued" || acquire.wait.saturating_add(self.timeouts.overdue) < started_at.elapsed()
-            {
-                return;
+            let is_last = wait == acquire.wait.left;
+            match client.send(acquire.call(wait, is_last)).await {
+                Ok(reply) if reply.wire.status == 202 && !is_last => {
+                    may_exist = true;
+                    credential_deadline = None;
+                    acquire.release = None;
+                    if let Some(OnQueued(callback)) = &acquire.on_queued
+                        && let Ok(ClaimView::Queued(queued)) = read_json(&reply).map(|view| view.value)
+                    {
+                        callback(&queued);
+                    }
+                }
+                Ok(reply) => return Ok(reply),
+                Err(error) => {
+                    may_exist |= error.applied() != Applied::No;
+                    let may_go_on = may_exist && !acquire.wait.is_over();
+                    if !(may_go_on && self.expects_new_credential(&error, &mut credential_deadline)) {
+                        return Err(if may_exist { after_earlier_attempts(error) } else { error });
+                    }
+                    tokio::time::sleep(CREDENTIAL_RETRY_PERIOD).await;
+                }
             }
-            interval = self.timeouts.overdue * (1 + position / POSITIONS_PER_STEP);
-            if let Some(session) = session.filter(|_| acquire.has_own_session) {
-                // The request may wait on a node that has lost the leadership. The next read shows a failure.
-                let _ = self.send_keepalive(&session).await;
-            }
+            acquire.wait.update();
+            wait = acquire.next_wait();
         }
     }
+
+    /// Gives a waiter, like a watch, the time of a call to find a renewed credential in its file.
+    fn expects_new_credential(&self, error: &ClientError, deadline: &mut Option<CallDeadline>) -> bool {
+        error.code() == Some(ErrorCode::Unauthenticated)
+            && self.transport.credential_can_change()
+            && !deadline.get_or_insert_with(|| CallDeadline::after(self.deadline())).remaining().is_zero()
+    }
+}
+
+/// Returns what an error means for a claim that an earlier attempt may have created.
+fn after_earlier_attempts(error: ClientError) -> ClientError {
+    if matches!(&error, ClientError::Problem(problem) if problem.reason == Some(EndReason::TimedOut)) {
+        // The response that reported the timeout was lost.
+        return Problem::new(ErrorCode::WaitTimeout, "the lock was not granted within the wait").into();
+    }
+    let has_ended = matches!(error.code(), Some(ErrorCode::WaitTimeout | ErrorCode::ClaimEnded));
+    if has_ended { error } else { undecided(error) }
 }

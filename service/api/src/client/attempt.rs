@@ -11,6 +11,7 @@ use crate::{
         error::{AttemptError, ClientError, ProtocolError},
     },
     error::{Applied, ErrorCode, Problem},
+    header,
 };
 
 /// The largest response that is read. The server's pages and values are far smaller; this bounds the memory
@@ -27,11 +28,11 @@ pub(crate) struct WireRequest {
 }
 
 impl WireRequest {
-    /// Starts a request with its headers. A path with `%2F` is repeated in a header, because a proxy may decode it.
+    /// Starts a request with its headers. A path with an encoded character is repeated in a header, because a proxy may decode it.
     fn builder(&self, http: &reqwest::Client, url: Url) -> reqwest::RequestBuilder {
         let builder = http.request(self.method.clone(), url).headers(self.headers.clone());
         let path = self.path_and_query.split('?').next().unwrap_or_default();
-        if path.contains("%2F") { builder.header(crate::header::PATH, path) } else { builder }
+        if path.contains('%') { builder.header(header::PATH, path) } else { builder }
     }
 }
 
@@ -61,6 +62,20 @@ impl FailedAttempt {
             Self::Final(ClientError::Problem(problem)) if problem.code() == ErrorCode::Unauthenticated => {
                 let error = AttemptError::Problem(problem);
                 Self::NotApplied { error, retry_after: None, retry_target: RetryTarget::OtherEndpoint }
+            }
+            Self::Final(_) | Self::NotApplied { .. } | Self::Uncertain { .. } => self,
+        }
+    }
+
+    /// Makes a server error retryable that only time can mend, such as a full disk.
+    pub(crate) fn retrying_server_errors(self) -> Self {
+        match self {
+            Self::Final(ClientError::Problem(problem))
+                if 500 <= problem.status() && problem.applied == Applied::No =>
+            {
+                let retry_after = problem.retry_after_ms.map(Duration::from_millis);
+                let error = AttemptError::Problem(problem);
+                Self::NotApplied { error, retry_after, retry_target: RetryTarget::OtherEndpoint }
             }
             Self::Final(_) | Self::NotApplied { .. } | Self::Uncertain { .. } => self,
         }
@@ -106,7 +121,7 @@ pub(crate) async fn open(
     let builder = request.builder(http, url);
     let opened = async {
         let response = send(builder).await?;
-        if response.status() == StatusCode::OK {
+        if response.status() == StatusCode::OK && is_from_node(response.headers()) {
             return Ok(response);
         }
         let status = read_response(response).await?.status;
@@ -135,10 +150,19 @@ async fn send(builder: reqwest::RequestBuilder) -> Result<reqwest::Response, Fai
 async fn read_response(response: reqwest::Response) -> Result<WireResponse, FailedAttempt> {
     let status = response.status().as_u16();
     let headers = response.headers().clone();
+    let is_success = matches!(status, 200..300 | 304);
+    if is_success && !is_from_node(&headers) {
+        return Err(uncertain(AttemptError::Status(status)));
+    }
     // A success without its body is an unknown outcome, because the token or revision is in the body.
     let body = read_body(response).await.map_err(uncertain)?;
     let response = WireResponse { status, headers, body };
-    if matches!(status, 200..300 | 304) { Ok(response) } else { Err(classify(&response)) }
+    if is_success { Ok(response) } else { Err(classify(&response)) }
+}
+
+/// Returns whether a node has sent these headers. One that belongs to no cluster yet can name only itself.
+fn is_from_node(headers: &HeaderMap) -> bool {
+    headers.contains_key(header::CLUSTER_ID) || headers.contains_key(header::SERVED_BY)
 }
 
 fn uncertain(error: AttemptError) -> FailedAttempt {
@@ -163,7 +187,7 @@ fn classify(response: &WireResponse) -> FailedAttempt {
     let problem = ResponseDecoder::default().decode::<Problem>(&response.body).ok().filter(|problem| {
         problem.status() == status && problem.known_code().is_none_or(|code| code.status() == status)
     });
-    let Some(problem) = problem else { return classify_foreign(status) };
+    let Some(problem) = problem else { return classify_without_problem(response) };
     let retry_after = retry_after(&problem, &response.headers);
     let mut boxed = Box::new(problem);
     if status == 504 && boxed.applied == Applied::No {
@@ -203,10 +227,11 @@ fn classify(response: &WireResponse) -> FailedAttempt {
     }
 }
 
-/// Classifies an error status that did not come from Holdfast. A proxy may return 502, 503 or 504 for a
-/// request that it has already forwarded, so none of them counts as "not applied".
-fn classify_foreign(status: u16) -> FailedAttempt {
-    if status < 500 {
+/// Classifies an error status without a problem document. Unless a node sent it, it counts as no response. A proxy may
+/// return it for a request that it has already forwarded, so it never counts as "not applied".
+fn classify_without_problem(response: &WireResponse) -> FailedAttempt {
+    let status = response.status;
+    if status < 500 && is_from_node(&response.headers) {
         FailedAttempt::Final(ClientError::Protocol { status, detail: ProtocolError::NotAProblem })
     } else {
         uncertain(AttemptError::Status(status))

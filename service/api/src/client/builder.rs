@@ -12,6 +12,7 @@ use crate::client::{
     compat::ResponseDecoder,
     credentials::BearerToken,
     pool::{Pool, PoolSettings},
+    proxy::{HttpsProxy, routes},
     transport::{ClientTimeouts, OnRetry, Transport},
 };
 
@@ -25,6 +26,7 @@ pub struct ClientBuilder {
     #[cfg(feature = "tls")]
     tls: TlsOptions,
     prefers_tls: bool,
+    pub(super) proxy: Option<HttpsProxy>,
     pub(super) namespace: String,
     clock: Arc<dyn LeaseClock>,
     pub(super) timeouts: ClientTimeouts,
@@ -40,8 +42,8 @@ impl ClientBuilder {
         self
     }
 
-    /// Sets the timeout of a whole call, including retries. The default is 30 s. A request that waits for a
-    /// lock gets its wait time in addition.
+    /// Sets the timeout of a whole call, including retries. The default is 30 s. During a wait for a
+    /// lock, it counts from the limit of the wait.
     pub const fn deadline(mut self, deadline: Duration) -> Self {
         self.timeouts.overall = deadline;
         self
@@ -129,12 +131,14 @@ impl ClientBuilder {
             return Err(BuildError::NoEndpoint);
         }
         let token = self.token.map(|token| token.ok_or(BuildError::Token)).transpose()?;
+        let routes = routes(endpoints, self.proxy.as_ref());
         let pool = Pool::new(PoolSettings {
+            proxy: self.proxy.filter(|_| routes.iter().any(|route| route.is_proxied)),
             connect_timeout: self.timeouts.attempt.min(CONNECT_TIMEOUT_MAX),
             #[cfg(feature = "tls")]
             tls: self.tls,
         })?;
-        let transport = Arc::new(Transport::new(pool, endpoints, token, self.on_retry, self.decoder));
+        let transport = Arc::new(Transport::new(pool, routes, token, self.on_retry, self.decoder));
         Ok(Client {
             transport,
             clock: self.clock,
@@ -163,7 +167,7 @@ pub(super) fn parse_endpoint(text: &str, prefers_tls: bool) -> Result<Url, Build
 impl Client {
     /// Returns a builder for a client of these endpoints, each `http://host:port`, `https://host:port` or
     /// `host:port`, followed by a path if a reverse proxy serves the API below one. The client starts with the first
-    /// endpoint. `https://` requires the feature `tls`.
+    /// endpoint. `https://` requires the feature `tls`. Such an endpoint is also tried through the proxy in `HTTPS_PROXY`.
     pub fn builder(endpoints: impl IntoIterator<Item = impl Into<String>>) -> ClientBuilder {
         ClientBuilder {
             endpoints: endpoints.into_iter().map(Into::into).collect(),
@@ -171,6 +175,7 @@ impl Client {
             #[cfg(feature = "tls")]
             tls: TlsOptions::default(),
             prefers_tls: false,
+            proxy: HttpsProxy::from_environment(),
             namespace: "default".to_owned(),
             clock: Arc::new(BootClock),
             timeouts: ClientTimeouts {
@@ -180,6 +185,7 @@ impl Client {
                 hedge: HEDGE_DELAY,
                 overdue: OVERDUE_AFTER,
                 is_persistent: false,
+                wait_limit: None,
             },
             on_retry: None,
             decoder: ResponseDecoder::default(),

@@ -1,14 +1,15 @@
 //! Calls for lock claims and election candidates, which differ only in their paths.
 
-use std::time::Duration;
-
 use reqwest::Method;
 
 use crate::{
     claims::{ClaimRequest, ClaimView, ContestKind},
     client::{
-        Answer, Call, Client, ClientError, acquire::AcquireCall, guard::PendingClaim, random_id, read_json,
-        session::ClaimAddress, transport::CallResponse,
+        Answer, Call, Client, ClientError,
+        acquire::AcquireCall,
+        clean_up::{CleanUp, OnDrop},
+        random_id, read_json,
+        transport::CallResponse,
     },
     elections::ElectionView,
     lock_sets::{LockSetRequest, LockSetView},
@@ -33,12 +34,48 @@ impl LockTarget {
         Self { kind: ContestKind::Election, namespace: namespace.into(), name: name.into() }
     }
 
+    /// Returns this lock, and those of its namespace with these names.
+    pub(super) fn with_siblings(&self, names: &[String]) -> Vec<Self> {
+        [&self.name]
+            .into_iter()
+            .chain(names)
+            .map(|name| Self { name: name.clone(), ..self.clone() })
+            .collect()
+    }
+
     fn claims_path(&self) -> String {
         path::contest_claims(self.kind, &self.namespace, &self.name)
     }
 
     pub(super) fn claim_path(&self, claim: &str) -> String {
         path::contest_claim(self.kind, &self.namespace, &self.name, claim)
+    }
+}
+
+/// The locks or the election of a claim, and its id.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct ClaimAddress {
+    pub(crate) target: LockTarget,
+    /// The further locks of a set.
+    pub(crate) also: Vec<String>,
+    pub(crate) claim: String,
+}
+
+impl ClaimAddress {
+    pub(super) const fn new(target: LockTarget, claim: String) -> Self {
+        Self { target, also: Vec::new(), claim }
+    }
+
+    pub(super) fn names(&self) -> impl Iterator<Item = &String> {
+        [&self.target.name].into_iter().chain(&self.also)
+    }
+
+    pub(super) fn path(&self) -> String {
+        if self.also.is_empty() {
+            self.target.claim_path(&self.claim)
+        } else {
+            path::lock_set(&self.target.namespace, &self.claim)
+        }
     }
 }
 
@@ -49,8 +86,7 @@ impl Client {
         claim: &str,
         request: &ClaimRequest,
     ) -> Result<CallResponse, ClientError> {
-        let acquire = AcquireCall::of_claim(target.claim_path(claim), request, None);
-        self.send_acquire(acquire, request).await
+        self.send_acquire(AcquireCall::of_claim(target.claim_path(claim), request)).await
     }
 
     async fn new_claim(
@@ -61,11 +97,15 @@ impl Client {
         if request.wait_ms == 0 {
             return self.json(Call::keyed(Method::POST, target.claims_path()).with_json(request)).await;
         }
-        // A wait can be checked and cancelled only by its id, so the client has to choose that.
-        let path = ClaimAddress { target: target.clone(), claim: random_id() };
-        let mut pending = PendingClaim::new(self, path.clone(), None, false);
-        let reply = self.send_claim(target, &path.claim, request).await;
-        pending.settle(reply.and_then(|reply| read_json(&reply))).await
+        // A wait can be continued and cancelled only by its id, so the client has to choose that.
+        let claim = random_id();
+        let mut clean_up = CleanUp::new(self, target.claim_path(&claim), OnDrop::Delete);
+        let result = self.send_claim(target, &claim, request).await.and_then(|reply| read_json(&reply));
+        match &result {
+            Ok(_) => clean_up.disarm(),
+            Err(error) => clean_up.settle(error).await,
+        }
+        result
     }
 
     async fn read_claim(
@@ -82,11 +122,11 @@ impl Client {
         target: &LockTarget,
         claim: &str,
     ) -> Result<Answer<()>, ClientError> {
-        self.empty(Call::by_id(Method::DELETE, target.claim_path(claim))).await
+        self.delete_path(target.claim_path(claim)).await
     }
 
     /// Creates a claim with the given id and waits up to the request's `wait_ms` for the grant. Idempotent by
-    /// id.
+    /// id. If you drop the future, delete the claim: it can stay queued, and be granted, for as long as its session lives.
     ///
     /// # Errors
     /// `lock-held`, `wait-timeout`, `claim-conflict`, `claim-ended`, `session-not-found`, `session-expired`,
@@ -127,14 +167,7 @@ impl Client {
         claim: &str,
         request: &LockSetRequest,
     ) -> Result<Answer<LockSetView>, ClientError> {
-        let wait = Duration::from_millis(request.wait_ms);
-        let acquire = AcquireCall {
-            path: path::lock_set(namespace, claim),
-            release: None,
-            wait,
-            has_own_session: false,
-        };
-        read_json(&self.send_acquire(acquire, request).await?)
+        read_json(&self.send_acquire(AcquireCall::of_set(path::lock_set(namespace, claim), request)).await?)
     }
 
     /// Returns the state of a lock set.
@@ -155,7 +188,7 @@ impl Client {
     /// # Errors
     /// Any [`ClientError`].
     pub async fn release_lock_set(&self, namespace: &str, claim: &str) -> Result<Answer<()>, ClientError> {
-        self.empty(Call::by_id(Method::DELETE, path::lock_set(namespace, claim))).await
+        self.delete_path(path::lock_set(namespace, claim)).await
     }
 
     /// Returns the state of a claim.

@@ -99,8 +99,8 @@ pub enum AttemptError {
     /// The server returned a retryable error, or reported that the outcome is unknown.
     #[error("{0}")]
     Problem(Box<Problem>),
-    /// An error status without a Holdfast problem document, for example from a proxy.
-    #[error("status {0} without a problem document")]
+    /// A response that is not from a node, but for example from a proxy. It counts as no response.
+    #[error("status {} without {}", .0, if *.0 < 300 { "the headers of a Holdfast node" } else { "a problem document" })]
     Status(u16),
     /// The response exceeds the client's size limit.
     #[error("the response is larger than {limit} bytes")]
@@ -195,6 +195,16 @@ impl ClientError {
             Self::Unreachable { .. } => true,
             Self::OutcomeUnknown { .. } | Self::Protocol { .. } | Self::InvalidRequest(_) => false,
         }
+    }
+
+    /// Returns whether the call ended without a response from a node.
+    pub(super) const fn is_without_response(&self) -> bool {
+        matches!(
+            self,
+            Self::Unreachable { .. }
+                | Self::OutcomeUnknown { .. }
+                | Self::Protocol { detail: ProtocolError::NotAProblem, .. }
+        )
     }
 
     /// Returns the server's error code, if this is a [`Problem`](Self::Problem) with a code that this version

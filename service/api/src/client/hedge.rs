@@ -6,8 +6,8 @@
 use std::{future::poll_fn, pin::Pin, task::Poll, time::Duration};
 
 use crate::client::{
-    Sleep,
     attempt::{FailedAttempt, RetryTarget},
+    pool::Connections,
     transport::Transport,
 };
 
@@ -16,22 +16,19 @@ const ROUND_ATTEMPTS_MAX: u32 = 12;
 
 /// The trigger for a further attempt. Only for requests that are safe to repeat.
 #[derive(Clone, Copy)]
-pub(crate) enum Hedge<'a> {
+pub(crate) enum Hedge {
     /// One attempt at a time.
     Never,
     /// After this delay, on a new connection to the next endpoint.
     After(Duration),
-    /// When this check resolves, on the connections that it has just used successfully. Every second time, it uses
-    /// the next endpoint instead, because a node can serve reads while it delays writes.
-    When(&'a (dyn Fn() -> Sleep<'a> + Sync)),
 }
 
-impl<'a> Hedge<'a> {
-    fn due(self) -> Sleep<'a> {
+impl Hedge {
+    /// Resolves when the response to a request that waits this long is overdue.
+    async fn due(self, wait: Duration) {
         match self {
-            Self::Never => Box::pin(std::future::pending()),
-            Self::After(delay) => Box::pin(tokio::time::sleep(delay)),
-            Self::When(check) => check(),
+            Self::Never => std::future::pending().await,
+            Self::After(delay) => tokio::time::sleep(wait.saturating_add(delay)).await,
         }
     }
 }
@@ -48,38 +45,37 @@ pub(crate) struct Round<T> {
 }
 
 impl Transport {
-    /// Sends an attempt to `first`, and hedges it until one attempt has a definite result or all have failed.
+    /// Sends an attempt to `first`, and hedges it until one attempt has a definite result or all have failed. The server may delay its
+    /// response for `wait`.
     pub(crate) async fn round<T, F>(
         &self,
         first: usize,
-        hedge: Hedge<'_>,
+        hedge: Hedge,
+        wait: Duration,
         send: impl Fn(reqwest::Client, usize) -> F,
     ) -> Round<T>
     where
         F: Future<Output = Result<T, FailedAttempt>>,
     {
-        let start = |endpoint: usize, fresh: Option<reqwest::Client>| {
-            let sent = send(fresh.clone().unwrap_or_else(|| self.pool.shared()), endpoint);
+        let start = |endpoint: usize, fresh: Option<Connections>| {
+            let connections = fresh.clone().unwrap_or_else(|| self.pool.shared());
+            let sent = send(connections.for_route(&self.routes[endpoint]), endpoint);
             Box::pin(async move { (sent.await, endpoint, fresh) })
         };
         let mut in_flight = vec![start(first, None)];
         let mut attempts = 1;
         let mut uncertain = false;
         let mut newest = first;
-        let mut due = hedge.due();
+        let mut due = Box::pin(hedge.due(wait));
         loop {
             let (result, endpoint, fresh) = tokio::select! {
                 biased;
                 finished = first_finished(&mut in_flight) => finished,
                 () = &mut due, if attempts < ROUND_ATTEMPTS_MAX => {
                     newest = self.after(newest);
-                    in_flight.push(match hedge {
-                        Hedge::When(_) if attempts % 2 == 1 => start(self.current(), None),
-                        Hedge::When(_) => start(self.after(self.current()), Some(self.pool.fresh())),
-                        Hedge::Never | Hedge::After(_) => start(newest, Some(self.pool.fresh())),
-                    });
+                    in_flight.push(start(newest, Some(self.pool.fresh())));
                     attempts += 1;
-                    due = hedge.due();
+                    due.set(hedge.due(Duration::ZERO));
                     continue;
                 }
             };

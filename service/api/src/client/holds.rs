@@ -8,8 +8,7 @@ use crate::{
     ErrorCode,
     claims::{ClaimRequest, ClaimView},
     client::{
-        Answer, Call, Client, ClientError, acquire::AcquireCall, claims::LockTarget, millis, read_json,
-        session::ClaimAddress, transport::CallResponse,
+        Answer, Call, Client, ClientError, acquire::AcquireCall, millis, read_json, transport::CallResponse,
     },
     error::Applied,
     holds::{HoldView, LockStatus, LockStatusList, MaintenanceRequest},
@@ -35,29 +34,27 @@ pub(super) fn undecided(mut error: ClientError) -> ClientError {
 }
 
 impl Client {
-    /// Sends a claim with its minimum hold, if any, after it has released another.
+    /// Sends a claim with its minimum hold, if any.
     pub(super) async fn send_claim_with_hold(
         &self,
-        release: Option<&str>,
-        address: &ClaimAddress,
-        request: &ClaimRequest,
+        mut acquire: AcquireCall,
         min_hold: Duration,
     ) -> Result<CallResponse, ClientError> {
-        let call = || AcquireCall::of_claim(address.path(), request, release);
         if min_hold.is_zero() {
-            return self.send_acquire(call(), request).await;
+            return self.send_acquire(acquire).await;
         }
-        let mut body = serde_json::json!(request);
-        body["min_hold_ms"] = millis(min_hold).into();
-        let may_exist = match self.send_acquire(call(), &body).await {
+        let mut with_hold = acquire.clone();
+        with_hold.body["min_hold_ms"] = millis(min_hold).into();
+        let may_exist = match self.send_acquire(with_hold).await {
             Err(error) if lacks_level(&error) => error.applied() != Applied::No,
             sent => return sent,
         };
-        let sent = self.send_acquire(call(), request).await;
+        acquire.wait.update();
+        let hold = Call::by_id(Method::POST, acquire.path.clone() + "/hold");
+        let sent = self.send_acquire(acquire).await;
         let mut reply = if may_exist { sent.map_err(undecided) } else { sent }?;
         reply.repeated |= may_exist;
         if let ClaimView::Held(_) = read_json(&reply)?.value {
-            let hold = Call::by_id(Method::POST, address.path() + "/hold");
             self.empty(hold.with_json(&HoldRequest { min_hold_ms: millis(min_hold) }))
                 .await
                 .map_err(undecided)?;
@@ -77,8 +74,8 @@ impl Client {
         request: &ClaimRequest,
         min_hold: Duration,
     ) -> Result<Answer<ClaimView>, ClientError> {
-        let address = ClaimAddress { target: LockTarget::lock(namespace, lock), claim: claim.to_owned() };
-        read_json(&Box::pin(self.send_claim_with_hold(None, &address, request, min_hold)).await?)
+        let acquire = AcquireCall::of_claim(path::claim(namespace, lock, claim), request);
+        read_json(&Box::pin(self.send_claim_with_hold(acquire, min_hold)).await?)
     }
 
     /// Closes a lock for maintenance, for up to 30 days. Its holders keep it. [`force_release`](Self::force_release) with the

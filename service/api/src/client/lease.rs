@@ -13,10 +13,12 @@
 use std::{future::Future, sync::Arc, time::Duration};
 
 use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
 
 use crate::{
     claims::ContestName,
-    client::{LeaseClock, LeaseTime, session::ClaimAddress},
+    client::{LeaseClock, LeaseTime, claims::ClaimAddress},
+    lock_sets::HeldLock,
     sessions::{ClaimRef, LiveState},
 };
 
@@ -34,7 +36,7 @@ pub enum Lost {
     SessionEnded,
     /// The session is alive, but the claim has ended, for example by a forced release.
     ClaimEnded,
-    /// This process ended the session or released the lock.
+    /// This process ended the session or released the lock, or the maximum hold has passed.
     GivenUp,
 }
 
@@ -114,7 +116,17 @@ impl Lease {
     }
 
     pub(crate) fn remaining_of(&self, claim: &WatchedClaim) -> Duration {
+        if claim.given_up.is_cancelled() || claim.is_overdue(self.clock.now()) {
+            return Duration::ZERO;
+        }
         self.remaining_unless(|state| claim.ended(state))
+    }
+
+    /// Ends one claim, unless it was lost before. The session goes on.
+    pub(crate) fn give_up(&self, claim: &WatchedClaim) {
+        if !self.remaining_unless(|state| claim.ended(state)).is_zero() {
+            claim.given_up.cancel();
+        }
     }
 
     fn remaining_unless(&self, also: impl Fn(&LeaseState) -> Option<Lost>) -> Duration {
@@ -145,7 +157,15 @@ impl Lease {
         self: &Arc<Self>,
         claim: Arc<WatchedClaim>,
     ) -> impl Future<Output = Lost> + Send + use<> {
-        Arc::clone(self).lost_when(move |state| claim.ended(state))
+        let given_up = claim.given_up.clone();
+        let lost = Arc::clone(self).lost_when(move |state| claim.ended(state));
+        async move {
+            tokio::select! {
+                biased;
+                () = given_up.cancelled() => Lost::GivenUp,
+                reason = lost => reason,
+            }
+        }
     }
 
     async fn lost_when(self: Arc<Self>, also: impl Fn(&LeaseState) -> Option<Lost> + Send) -> Lost {
@@ -180,22 +200,42 @@ fn expire_if_due(state: &mut LeaseState, now: LeaseTime) -> bool {
 #[derive(Debug)]
 pub(crate) struct WatchedClaim {
     pub(crate) path: ClaimAddress,
-    pub(crate) fencing_token: u64,
+    /// Its locks, with their fencing tokens.
+    pub(crate) locks: Vec<HeldLock>,
     /// The time at which the client learned of the grant. A keepalive sent earlier may have been processed
     /// before the grant.
-    pub(crate) known_at: LeaseTime,
+    known_at: LeaseTime,
+    /// The end of its maximum hold.
+    pub(crate) ends_at: Option<LeaseTime>,
+    given_up: CancellationToken,
 }
 
 impl WatchedClaim {
-    /// Returns whether the list has this claim as held, with its fencing token.
+    pub(crate) fn new(
+        path: ClaimAddress,
+        locks: Vec<HeldLock>,
+        now: LeaseTime,
+        max_hold: Option<Duration>,
+    ) -> Self {
+        let ends_at = max_hold.map(|time| now + time);
+        Self { path, locks, known_at: now, ends_at, given_up: CancellationToken::new() }
+    }
+
+    pub(crate) fn is_overdue(&self, now: LeaseTime) -> bool {
+        self.ends_at.is_some_and(|end| end <= now)
+    }
+
+    /// Returns whether the list has this claim as held, with the fencing token of each of its locks.
     pub(crate) fn is_held_in(&self, claims: &[ClaimRef]) -> bool {
-        let ClaimAddress { target, claim } = &self.path;
-        claims.iter().any(|listed| {
-            listed.state == LiveState::Held
-                && listed.fencing_token == Some(self.fencing_token)
-                && listed.claim == *claim
-                && listed.contest == ContestName::new(target.kind, &*target.name)
-                && listed.namespace == target.namespace
+        let ClaimAddress { target, claim, .. } = &self.path;
+        self.locks.iter().all(|lock| {
+            claims.iter().any(|listed| {
+                listed.state == LiveState::Held
+                    && listed.fencing_token == Some(lock.fencing_token)
+                    && listed.claim == *claim
+                    && listed.contest == ContestName::new(target.kind, &*lock.name)
+                    && listed.namespace == target.namespace
+            })
         })
     }
 
@@ -223,11 +263,9 @@ mod tests {
     }
 
     fn watched(clock: &ManualClock) -> (WatchedClaim, ClaimRef) {
-        let watched = WatchedClaim {
-            path: ClaimAddress { target: LockTarget::lock("default", "a"), claim: "mine".to_owned() },
-            fencing_token: 7,
-            known_at: clock.now(),
-        };
+        let path = ClaimAddress::new(LockTarget::lock("default", "a"), "mine".to_owned());
+        let lock = HeldLock { name: "a".to_owned(), fencing_token: 7 };
+        let watched = WatchedClaim::new(path, vec![lock], clock.now(), None);
         let listed = ClaimRef {
             namespace: "default".to_owned(),
             contest: ContestName::Lock("a".to_owned()),

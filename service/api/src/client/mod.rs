@@ -26,6 +26,7 @@
 //!   a clock that keeps running during a system suspend.
 //! - [`Client::watch_config`] returns a [`Watch`], an event stream that resumes on any endpoint.
 //! - [`Client::back_up`] downloads a [`Backup`] of the whole store.
+//! - [`testing::TestNode`] starts a real node for a test.
 //! - With the feature `tls`, `Client::from_environment` connects a Kubernetes pod to a secure cluster.
 //!
 //! The client retries a request only if the retry cannot apply it twice. Every write that is not idempotent
@@ -43,6 +44,7 @@ mod attempt;
 mod backup;
 mod builder;
 mod claims;
+mod clean_up;
 mod clock;
 mod cluster;
 mod compat;
@@ -60,16 +62,20 @@ mod locks;
 mod operating;
 mod pool;
 mod prefix;
+mod proxy;
 mod releases;
+mod request;
 mod retention;
 mod session;
 #[cfg(feature = "tls")]
 mod settings;
 mod sse;
+pub mod testing;
 #[cfg(feature = "tls")]
 mod tls;
 mod transport;
 mod turns;
+mod wait;
 mod watch;
 
 #[cfg(test)]
@@ -88,6 +94,7 @@ use crate::{
     client::{
         attempt::WireRequest,
         hedge::Hedge,
+        proxy::Route,
         transport::{CallResponse, ClientTimeouts, Transport},
     },
     header,
@@ -98,10 +105,11 @@ pub use builder::ClientBuilder;
 pub use clock::{BootClock, LeaseClock, LeaseTime, ManualClock, Sleep};
 pub use config::{ConfigValue, ConfigWritten, IdempotencyKey, TxnOptions, WriteCondition, WriteOptions};
 pub use error::{AttemptError, BuildError, ClientError, InvalidRequest, ProtocolError, SetupError, TlsFault};
-pub use guard::{LockGuard, LockRequest};
+pub use guard::LockGuard;
 pub use lease::Lost;
 pub use live::{ConfigError, ConfigFollower, ConfigSnapshot, ConfigSource, LiveConfig};
 pub use prefix::PrefixOptions;
+pub use request::LockRequest;
 pub use session::{Session, SessionBuilder};
 #[cfg(feature = "tls")]
 pub use settings::{ClientSettings, POD_DIR};
@@ -118,9 +126,9 @@ const ATTEMPT_TIMEOUT_DEFAULT: Duration = Duration::from_secs(5);
 const DEADLINE_DEFAULT: Duration = Duration::from_secs(30);
 /// The default idle timeout of a watch. The server sends a progress event every second.
 const SILENCE_DEFAULT: Duration = Duration::from_millis(2_500);
-/// The delay before a keepalive, a check of a claim or the opening of a watch is hedged.
+/// The delay before a keepalive or the opening of a watch is hedged.
 const HEDGE_DELAY: Duration = Duration::from_millis(250);
-/// The delay before a write to a session or claim is hedged, and the interval of checks during a wait.
+/// The delay before a write to a session or claim is hedged, in addition to its wait for a lock.
 const OVERDUE_AFTER: Duration = Duration::from_secs(1);
 /// The longest connect timeout.
 const CONNECT_TIMEOUT_MAX: Duration = Duration::from_secs(2);
@@ -210,7 +218,7 @@ impl Client {
 
     /// Returns the endpoints as URLs.
     pub fn endpoints(&self) -> impl Iterator<Item = &str> {
-        self.transport.endpoints.iter().map(|url| url.as_str().trim_end_matches('/'))
+        self.transport.routes.iter().filter(|route| !route.is_proxied).map(Route::endpoint)
     }
 
     /// Returns the namespace that the environment or the pod directory names, or else `default`. Calls do not use
@@ -233,7 +241,7 @@ impl Client {
         self.send_hedged(call, hedge).await
     }
 
-    async fn send_hedged(&self, call: Call, hedge: Hedge<'_>) -> Result<CallResponse, ClientError> {
+    async fn send_hedged(&self, call: Call, hedge: Hedge) -> Result<CallResponse, ClientError> {
         Box::pin(self.transport.call(self.clock.as_ref(), &call, self.timeouts, hedge)).await
     }
 
@@ -246,6 +254,11 @@ impl Client {
     async fn empty(&self, call: Call) -> Result<Answer<()>, ClientError> {
         let reply = self.send(call).await?;
         Ok(read_headers(&reply))
+    }
+
+    /// Deletes a claim, a lock set or a session.
+    async fn delete_path(&self, path: String) -> Result<Answer<()>, ClientError> {
+        self.empty(Call::by_id(Method::DELETE, path)).await
     }
 }
 
@@ -307,10 +320,15 @@ impl Call {
         self
     }
 
-    /// Returns the request and the wait of an attempt that starts `elapsed` into the call. A retry does not
-    /// wait again for the whole seconds that have passed.
+    /// Returns the wait of an attempt that starts `elapsed` into the call. A retry does not wait again for the whole seconds
+    /// that have passed.
+    const fn wait_at(&self, elapsed: Duration) -> Duration {
+        self.wait.saturating_sub(Duration::from_secs(elapsed.as_secs()))
+    }
+
+    /// Returns the request and the wait of an attempt that starts `elapsed` into the call.
     fn attempt_at(&self, elapsed: Duration) -> (WireRequest, Duration) {
-        let left = self.wait.saturating_sub(Duration::from_secs(elapsed.as_secs()));
+        let left = self.wait_at(elapsed);
         let mut wire = self.wire.clone();
         if left < self.wait
             && let Some(Ok(mut body)) = wire.body.as_deref().map(serde_json::from_slice::<serde_json::Value>)

@@ -19,12 +19,12 @@ use crate::{
     ErrorCode,
     client::{
         Client, ClientError, LeaseTime,
-        claims::LockTarget,
         holds::lacks_level,
         keepalives::{self, Participant},
-        lease::{Lease, Lost, WatchedClaim},
+        lease::{Lease, Lost},
         millis, random_id, read_json,
         turns::SessionUsers,
+        wait::Wait,
     },
     error::Problem,
     sessions::{KeepaliveView, SessionRequest, SessionView},
@@ -107,21 +107,31 @@ impl SessionBuilder {
     ///
     /// # Errors
     /// See [`Client::put_session`].
-    pub async fn start(self) -> Result<Session, ClientError> {
-        let Self { client, id, ttl, name, labels, lock_delay } = self;
-        // Another process may repeat a session with a chosen id, and must send the same body.
-        let name = name.or_else(|| id.is_none().then(|| super::client_name().to_owned()));
-        let id = id.unwrap_or_else(random_id);
+    pub async fn start(mut self) -> Result<Session, ClientError> {
+        let no_wait = Wait::start(Duration::ZERO);
+        match self.id.take() {
+            // Another process may repeat a session with a chosen id, and must send the same body, so it has no default name.
+            Some(id) => self.start_as(id, no_wait).await,
+            None => self.start_generated(random_id(), no_wait).await,
+        }
+    }
+
+    /// Starts the session with an id that the client has generated, as part of a wait.
+    pub(super) async fn start_generated(mut self, id: String, wait: Wait) -> Result<Session, ClientError> {
+        self.name.get_or_insert_with(|| super::client_name().to_owned());
+        self.start_as(id, wait).await
+    }
+
+    async fn start_as(self, id: String, wait: Wait) -> Result<Session, ClientError> {
+        let Self { client, ttl, name, labels, lock_delay, .. } = self;
         let lock_delay_ms = (!lock_delay.is_zero()).then(|| millis(lock_delay));
         let request = SessionRequest { ttl_ms: Some(millis(ttl)), name, labels, lock_delay_ms };
-        let reply = client.send_session(&id, &request).await?;
+        let reply = client.during(wait).send_session(&id, &request).await?;
         let ttl = Duration::from_millis(read_json::<SessionView>(&reply)?.value.ttl_ms);
-        // Only the attempt that created the session shows when it was last renewed; a retry does not.
-        let created_by_this_attempt = reply.wire.status == 201 && !reply.repeated;
-        let handle = if created_by_this_attempt {
+        let handle = if reply.is_fresh() {
             KeepaliveHandle::start(&client, &id, ttl, reply.sent_at)
         } else {
-            KeepaliveHandle::start_by_keepalive(&client, &id, ttl).await?.0
+            KeepaliveHandle::start_by_keepalive(&client, &id, ttl, wait).await?.0
         };
         Ok(Session {
             inner: Arc::new(SessionInner { client, id, handle, lock_delay, users: SessionUsers::default() }),
@@ -159,8 +169,12 @@ impl Session {
     /// # Errors
     /// See [`Client::keepalive`].
     pub async fn renew(&self) -> Result<KeepaliveView, ClientError> {
+        self.renew_during(Wait::start(Duration::ZERO)).await
+    }
+
+    pub(super) async fn renew_during(&self, wait: Wait) -> Result<KeepaliveView, ClientError> {
         let SessionInner { client, id, handle, .. } = self.inner.as_ref();
-        keep_alive_once(client, id, &handle.lease).await
+        keep_alive_once(&client.during(wait), id, &handle.lease).await
     }
 
     /// Ends the session for all clones, releasing its claims and deleting its ephemeral keys. The session
@@ -195,8 +209,12 @@ impl Session {
         &self.inner.handle.lease
     }
 
-    /// Queues the claim for release by the keepalive task, before this clone is dropped.
-    pub(crate) fn abandon(&self, claim: ClaimAddress) {
+    pub(super) fn abandoned_claims(&self) -> Arc<AbandonedClaims> {
+        Arc::clone(&self.inner.handle.abandoned)
+    }
+
+    /// Queues the claim at this path for release by the keepalive task, before this clone is dropped.
+    pub(crate) fn abandon(&self, claim: String) {
         // The last clone stops the task, and leaves the session to expire. A release would race with that.
         if Arc::strong_count(&self.inner) > 1 {
             self.inner.handle.abandoned.push(claim);
@@ -204,38 +222,25 @@ impl Session {
     }
 }
 
-/// The lock or election of a claim, and its id.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct ClaimAddress {
-    pub(crate) target: LockTarget,
-    pub(crate) claim: String,
-}
-
-impl ClaimAddress {
-    pub(super) fn path(&self) -> String {
-        self.target.claim_path(&self.claim)
-    }
-}
-
-/// The claims that await release. Their number is bounded by the limit on claims per session.
+/// The paths of the claims that await release. Their number is bounded by the limit on claims per session.
 #[derive(Debug, Default)]
-struct AbandonedClaims {
-    claims: Mutex<Vec<ClaimAddress>>,
+pub(super) struct AbandonedClaims {
+    claims: Mutex<Vec<String>>,
     added: Notify,
 }
 
 impl AbandonedClaims {
-    fn push(&self, claim: ClaimAddress) {
+    pub(super) fn push(&self, claim: String) {
         self.put_back(claim);
         self.added.notify_one();
     }
 
     /// Queues the claim without waking the task.
-    fn put_back(&self, claim: ClaimAddress) {
+    fn put_back(&self, claim: String) {
         self.claims.lock().unwrap_or_else(PoisonError::into_inner).push(claim);
     }
 
-    fn pop(&self) -> Option<ClaimAddress> {
+    fn pop(&self) -> Option<String> {
         self.claims.lock().unwrap_or_else(PoisonError::into_inner).pop()
     }
 }
@@ -269,12 +274,13 @@ impl KeepaliveHandle {
     }
 
     /// Renews a session whose last renewal is unknown, and starts the task.
-    pub(crate) async fn start_by_keepalive(
+    pub(super) async fn start_by_keepalive(
         client: &Client,
         id: &str,
         ttl: Duration,
+        wait: Wait,
     ) -> Result<(Self, KeepaliveView), ClientError> {
-        let reply = keepalive_client(client, ttl, ttl).send_keepalive(id).await?;
+        let reply = keepalive_client(client, ttl, ttl).during(wait).send_keepalive(id).await?;
         let view = read_json::<KeepaliveView>(&reply)?.value;
         let handle = Self::start(client, id, ttl, reply.sent_at);
         handle.lease.renew(reply.sent_at, view.claims.clone());
@@ -290,10 +296,6 @@ impl KeepaliveHandle {
             // The task ends by itself or with the runtime, which has already reported any panic in it.
             let _ = task.await;
         }
-    }
-
-    pub(crate) fn holds(&self, claim: &WatchedClaim) -> bool {
-        !self.lease.remaining_of(claim).is_zero()
     }
 }
 
@@ -370,8 +372,7 @@ impl KeepaliveTask {
         while clock.now() < until
             && let Some(path) = self.abandoned.pop()
         {
-            let ClaimAddress { target, claim } = &path;
-            match client.end_claim(target, claim).await {
+            match client.delete_path(path.clone()).await {
                 Ok(_) => {}
                 Err(error) if is_definite(&error) => {}
                 Err(_) => {
@@ -387,8 +388,10 @@ impl KeepaliveTask {
 fn is_definite(error: &ClientError) -> bool {
     match error {
         ClientError::Problem(problem) => !problem.retryable && problem.code() != ErrorCode::Unauthenticated,
-        ClientError::Protocol { .. } | ClientError::InvalidRequest(_) => true,
-        ClientError::OutcomeUnknown { .. } | ClientError::Unreachable { .. } => false,
+        ClientError::InvalidRequest(_) => true,
+        ClientError::Protocol { .. }
+        | ClientError::OutcomeUnknown { .. }
+        | ClientError::Unreachable { .. } => false,
     }
 }
 
@@ -413,7 +416,8 @@ pub(super) async fn keep_alive_once(
     }
 }
 
-/// Returns the error for a session whose local lease has expired.
-pub(crate) fn lease_ran_out() -> ClientError {
-    Problem::new(ErrorCode::SessionExpired, "no keepalive succeeded before the local lease expired").into()
+/// Returns the error for a session whose local lease has ended.
+pub(super) fn lease_ended() -> ClientError {
+    Problem::new(ErrorCode::SessionExpired, "the session was ended, or no keepalive succeeded within its TTL")
+        .into()
 }

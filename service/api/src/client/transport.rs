@@ -22,6 +22,7 @@ use std::{
 use rand::RngExt;
 use reqwest::{Url, header::AUTHORIZATION};
 use tokio::time::Instant;
+use tokio_util::task::TaskTracker;
 
 use crate::{
     client::{
@@ -30,10 +31,11 @@ use crate::{
         clock::{CallDeadline, LeaseClock, LeaseTime},
         compat::ResponseDecoder,
         credentials::BearerToken,
-        error::{AttemptError, ClientError, InvalidRequest},
+        error::{AttemptError, ClientError, InvalidRequest, ProtocolError},
         hedge::{Hedge, Round},
         keepalives::SharedKeepalives,
         pool::Pool,
+        proxy::Route,
     },
     error::{Applied, ErrorCode},
 };
@@ -75,6 +77,34 @@ pub(crate) struct ClientTimeouts {
     pub(crate) overdue: Duration,
     /// Whether a call uses all its time even after a 401 or a TLS fault, in case a file is replaced meanwhile.
     pub(crate) is_persistent: bool,
+    /// The limit of the wait for a lock that the call is part of. `overall` counts from then.
+    pub(crate) wait_limit: Option<CallDeadline>,
+}
+
+impl ClientTimeouts {
+    /// Returns the rest of the wait that the call is part of, or zero.
+    fn wait_left(self) -> Duration {
+        self.wait_limit.map(CallDeadline::remaining).unwrap_or_default()
+    }
+
+    /// Shortens the pause after `error` to what the call has time for. Returns `None` if no retry can succeed in time.
+    fn fit(self, mut pause: Duration, error: &AttemptError, deadline: CallDeadline) -> Option<Duration> {
+        if self.is_persistent {
+            // A lease has no time for a long pause.
+            pause = pause.min(self.hedge);
+        }
+        let wait_left = self.wait_left();
+        if !wait_left.is_zero() {
+            return Some(pause.min(wait_left));
+        }
+        // A node in its quiet period reports for how long it grants no lock.
+        let closed_for = if let (AttemptError::Problem(problem), Some(_)) = (error, self.wait_limit) {
+            Duration::from_millis(problem.delay_remaining_ms.unwrap_or(0))
+        } else {
+            Duration::ZERO
+        };
+        (pause.max(closed_for) < deadline.remaining()).then_some(pause)
+    }
 }
 
 type RetryCallback = dyn Fn(&str, &AttemptError) + Send + Sync;
@@ -97,7 +127,17 @@ pub(crate) struct CallResponse {
     pub(crate) sent_at: LeaseTime,
     /// Whether an earlier attempt of this call may have been applied.
     pub(crate) repeated: bool,
+    /// Whether the request asked the server to wait.
+    waited: bool,
     pub(crate) decoder: ResponseDecoder,
+}
+
+impl CallResponse {
+    /// Returns whether this attempt created the session or claim at once. Only then does `sent_at` show when a session was
+    /// last renewed.
+    pub(crate) const fn is_fresh(&self) -> bool {
+        self.wire.status == 201 && !self.repeated && !self.waited
+    }
 }
 
 /// The endpoints and the connections to them.
@@ -105,7 +145,10 @@ pub(crate) struct CallResponse {
 pub(crate) struct Transport {
     pub(super) pool: Pool,
     pub(super) decoder: ResponseDecoder,
-    pub(super) endpoints: Vec<Url>,
+    /// The endpoints, and then those that can also be reached through a proxy.
+    pub(super) routes: Vec<Route>,
+    /// The background deletions of claims and sessions.
+    pub(super) clean_ups: TaskTracker,
     pub(super) keepalives: SharedKeepalives,
     token: Option<BearerToken>,
     on_retry: Option<OnRetry>,
@@ -116,14 +159,23 @@ pub(crate) struct Transport {
 impl Transport {
     pub(super) fn new(
         pool: Pool,
-        endpoints: Vec<Url>,
+        routes: Vec<Route>,
         token: Option<BearerToken>,
         on_retry: Option<OnRetry>,
         decoder: ResponseDecoder,
     ) -> Self {
-        assert!(!endpoints.is_empty(), "a transport has at least one endpoint");
+        assert!(!routes.is_empty(), "a transport has at least one endpoint");
         let keepalives = SharedKeepalives::default();
-        Self { pool, keepalives, decoder, endpoints, token, on_retry, current: AtomicUsize::new(0) }
+        Self {
+            pool,
+            keepalives,
+            decoder,
+            routes,
+            clean_ups: TaskTracker::new(),
+            token,
+            on_retry,
+            current: AtomicUsize::new(0),
+        }
     }
 
     /// Makes attempts until the outcome is definite or the deadline has passed.
@@ -132,18 +184,22 @@ impl Transport {
         clock: &dyn LeaseClock,
         call: &Call,
         timeouts: ClientTimeouts,
-        hedge: Hedge<'_>,
+        hedge: Hedge,
     ) -> Result<CallResponse, ClientError> {
         let started_at = Instant::now();
-        let deadline = CallDeadline::after(timeouts.overall.saturating_add(call.wait));
+        let deadline =
+            CallDeadline::after(timeouts.overall.saturating_add(call.wait.max(timeouts.wait_left())));
         let send = |http: reqwest::Client, endpoint: usize| async move {
             let (mut request, wait) = call.attempt_at(started_at.elapsed());
-            let url = Self::url(&self.endpoints[endpoint], &request.path_and_query)
+            let url = Self::url(&self.routes[endpoint].url, &request.path_and_query)
                 .map_err(FailedAttempt::Final)?;
             self.authorize(endpoint, &mut request);
             let timeout = deadline.remaining().min(timeouts.attempt.saturating_add(wait));
             let sent_at = clock.now();
-            let result = attempt(&http, url, &request, timeout).await.map(|wire| (wire, sent_at));
+            let mut result = attempt(&http, url, &request, timeout).await.map(|wire| (wire, sent_at));
+            if !timeouts.wait_left().is_zero() {
+                result = result.map_err(FailedAttempt::retrying_server_errors);
+            }
             if timeouts.is_persistent {
                 result.map_err(FailedAttempt::retrying_unauthenticated)
             } else {
@@ -156,7 +212,8 @@ impl Transport {
         let mut last = AttemptError::NoTime;
         let mut tls_faults = 0;
         while !deadline.remaining().is_zero() {
-            let Round { result, endpoint, attempts, uncertain } = self.round(next, hedge, send).await;
+            let wait = call.wait_at(started_at.elapsed());
+            let Round { result, endpoint, attempts, uncertain } = self.round(next, hedge, wait, send).await;
             state.attempts += attempts;
             state.uncertain |= uncertain;
             let (retry_after, retry_target) = match result {
@@ -166,6 +223,7 @@ impl Transport {
                         wire,
                         sent_at,
                         repeated: state.uncertain,
+                        waited: !call.wait.is_zero(),
                         decoder: self.decoder.clone(),
                     });
                 }
@@ -193,14 +251,8 @@ impl Transport {
             }
             next = if retry_target == RetryTarget::SameEndpoint { endpoint } else { self.after(endpoint) };
             failures += 1;
-            let mut pause = self.pause(failures, retry_after, retry_target);
-            if timeouts.is_persistent {
-                // A lease has no time for a long pause.
-                pause = pause.min(timeouts.hedge);
-            }
-            if deadline.remaining() <= pause {
-                break;
-            }
+            let pause = self.pause(failures, retry_after, retry_target);
+            let Some(pause) = timeouts.fit(pause, &last, deadline) else { break };
             if !pause.is_zero() {
                 tokio::time::sleep(pause).await;
             }
@@ -210,7 +262,7 @@ impl Transport {
 
     fn authorize(&self, endpoint: usize, request: &mut WireRequest) {
         if let Some(header) =
-            self.token.as_ref().and_then(|token| token.header_for(&self.endpoints[endpoint]))
+            self.token.as_ref().and_then(|token| token.header_for(&self.routes[endpoint].url))
         {
             request.headers.insert(AUTHORIZATION, header);
         }
@@ -224,7 +276,7 @@ impl Transport {
     /// Counts consecutive TLS faults, and returns whether every endpoint has had one.
     pub(crate) fn is_misconfigured(&self, tls_faults: &mut u32, error: &AttemptError) -> bool {
         *tls_faults = if error.tls_fault().is_some() { tls_faults.saturating_add(1) } else { 0 };
-        u32::try_from(self.endpoints.len()).unwrap_or(u32::MAX).max(CONNECTIONS_PER_PAUSE) <= *tls_faults
+        u32::try_from(self.routes.len()).unwrap_or(u32::MAX).max(CONNECTIONS_PER_PAUSE) <= *tls_faults
     }
 
     /// Reports a failed attempt, and stops reusing connections if they may lead to a node that cannot serve.
@@ -233,18 +285,18 @@ impl Transport {
             self.pool.replace(self.pool.fresh());
         }
         if let Some(OnRetry(callback)) = &self.on_retry {
-            callback(self.endpoints[endpoint].as_str().trim_end_matches('/'), error);
+            callback(self.routes[endpoint].endpoint(), error);
         }
     }
 
     /// Returns the endpoint to try first.
     pub(crate) fn current(&self) -> usize {
-        self.current.load(Ordering::Relaxed) % self.endpoints.len()
+        self.current.load(Ordering::Relaxed) % self.routes.len()
     }
 
     /// Returns the endpoint to try after this one.
     pub(crate) const fn after(&self, endpoint: usize) -> usize {
-        (endpoint + 1) % self.endpoints.len()
+        (endpoint + 1) % self.routes.len()
     }
 
     /// Opens a stream, starting at `first`. `timeout` applies to the response head of each attempt.
@@ -253,16 +305,16 @@ impl Transport {
         first: usize,
         request: &WireRequest,
         timeout: Duration,
-        hedge: Hedge<'_>,
+        hedge: Hedge,
     ) -> Round<reqwest::Response> {
         let send = |http: reqwest::Client, endpoint: usize| async move {
-            let url = Self::url(&self.endpoints[endpoint], &request.path_and_query)
+            let url = Self::url(&self.routes[endpoint].url, &request.path_and_query)
                 .map_err(FailedAttempt::Final)?;
             let mut request = request.clone();
             self.authorize(endpoint, &mut request);
             open(&http, url, &request, timeout).await
         };
-        self.round(first, hedge, send).await
+        self.round(first, hedge, Duration::ZERO, send).await
     }
 
     /// Returns the backoff before the next attempt. It has jitter, so that clients that failed together do
@@ -273,7 +325,7 @@ impl Transport {
         retry_after: Option<Duration>,
         retry_target: RetryTarget,
     ) -> Duration {
-        let endpoints = u32::try_from(self.endpoints.len()).unwrap_or(u32::MAX);
+        let endpoints = u32::try_from(self.routes.len()).unwrap_or(u32::MAX);
         if retry_target == RetryTarget::NewConnection
             && !attempts.is_multiple_of(endpoints.max(CONNECTIONS_PER_PAUSE))
         {
@@ -313,6 +365,7 @@ impl Transport {
 pub(crate) fn not_applied_error(attempts: u32, last: AttemptError) -> ClientError {
     match last {
         AttemptError::Problem(problem) => ClientError::Problem(problem),
+        AttemptError::Status(status @ 300..500) => foreign_rejection(status),
         AttemptError::Connect(_)
         | AttemptError::NoAnswer(_)
         | AttemptError::Status(_)
@@ -321,6 +374,11 @@ pub(crate) fn not_applied_error(attempts: u32, last: AttemptError) -> ClientErro
         | AttemptError::StreamEnded
         | AttemptError::Silent(_) => ClientError::Unreachable { attempts, last },
     }
+}
+
+/// Returns the error of a call that something other than a node has rejected to the end, as a wrong endpoint does.
+const fn foreign_rejection(status: u16) -> ClientError {
+    ClientError::Protocol { status, detail: ProtocolError::NotAProblem }
 }
 
 /// The state of a call across its attempts.
@@ -336,6 +394,9 @@ impl CallState {
     /// Ends the call without a definite response.
     fn give_up(self, last: AttemptError) -> ClientError {
         let Self { replay, attempts, uncertain } = self;
+        if let AttemptError::Status(status @ 300..500) = last {
+            return foreign_rejection(status);
+        }
         if uncertain && replay != Replay::Read {
             return ClientError::OutcomeUnknown { attempts, last };
         }

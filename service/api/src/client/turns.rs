@@ -22,7 +22,8 @@ pub(super) struct SessionUsers(watch::Sender<Vec<SessionUser>>);
 #[derive(Debug)]
 struct SessionUser {
     id: u128,
-    target: LockTarget,
+    /// One lock, or those of a set.
+    targets: Vec<LockTarget>,
     /// The task, or the thread of a `block_on`.
     caller: Result<tokio::task::Id, ThreadId>,
     is_held: bool,
@@ -35,15 +36,17 @@ struct SessionUser {
 pub(super) struct SessionTurn {
     users: SessionUsers,
     id: u128,
+    /// Whether it stays listed after it is dropped.
+    is_kept: bool,
 }
 
 impl SessionUsers {
-    pub(super) fn join(&self, target: LockTarget) -> SessionTurn {
+    pub(super) fn join(&self, targets: Vec<LockTarget>) -> SessionTurn {
         let id = rand::random();
         let caller = tokio::task::try_id().ok_or_else(|| std::thread::current().id());
-        let user = SessionUser { id, target, caller, is_held: false, stuck_on: Vec::new() };
+        let user = SessionUser { id, targets, caller, is_held: false, stuck_on: Vec::new() };
         self.0.send_modify(|users| users.push(user));
-        SessionTurn { users: self.clone(), id }
+        SessionTurn { users: self.clone(), id, is_kept: false }
     }
 
     pub(super) fn has_holder(&self) -> bool {
@@ -51,7 +54,7 @@ impl SessionUsers {
     }
 
     pub(super) fn has_waiter(&self, target: &LockTarget) -> bool {
-        self.0.borrow().iter().any(|user| !user.is_held && user.target == *target)
+        self.0.borrow().iter().any(|user| !user.is_held && user.targets.contains(target))
     }
 }
 
@@ -100,19 +103,28 @@ impl SessionTurn {
         });
     }
 
+    /// Leaves the holder listed for as long as the session lives.
+    pub(super) fn keep(mut self) {
+        self.is_kept = true;
+    }
+
     fn position(&self, users: &[SessionUser]) -> usize {
         users.iter().position(|user| user.id == self.id).expect("a turn is listed until it is dropped")
     }
 
     fn may_send(&self, users: &[SessionUser], wait: Duration) -> bool {
         let (earlier, rest) = users.split_at(self.position(users));
-        let mut ahead = earlier.iter().filter(|other| !other.is_held && other.target == rest[0].target);
-        if wait.is_zero() {
-            // The lock may have room for both, and the server keeps the order of the claims that it has.
-            return ahead.all(|other| other.stuck_on.is_empty());
-        }
-        // A caller that those ahead are waiting for does not queue behind them. The server decides its claim.
-        ahead.next().is_none_or(|first| self.is_in_cycle(users, &first.stuck_on))
+        rest[0].targets.iter().all(|target| {
+            let mut ahead = earlier.iter().filter(|other| !other.is_held && other.targets.contains(target));
+            if wait.is_zero() {
+                // The lock may have room for both, and the server keeps the order of the claims that it has.
+                return ahead.all(|other| other.stuck_on.is_empty());
+            }
+            // A caller that those ahead are waiting for does not queue behind them. The server decides its claim.
+            ahead
+                .next()
+                .is_none_or(|first| self.is_in_cycle(users, &[&first.stuck_on[..], &first.targets].concat()))
+        })
     }
 
     /// Records the cycle of a `would-deadlock`, and returns whether it lacks the caller's own locks.
@@ -137,14 +149,14 @@ impl SessionTurn {
     /// Returns whether this wait and those for `stuck_on` lead back to a lock of the same caller.
     fn is_in_cycle(&self, users: &[SessionUser], stuck_on: &[LockTarget]) -> bool {
         let own = &users[self.position(users)];
-        let mut awaited: Vec<_> = stuck_on.iter().chain([&own.target]).collect();
+        let mut awaited: Vec<_> = stuck_on.iter().chain(&own.targets).collect();
         let mut callers = Vec::new();
         while let Some(target) = awaited.pop() {
-            for holder in users.iter().filter(|user| user.is_held && user.target == *target) {
+            for holder in users.iter().filter(|user| user.is_held && user.targets.contains(target)) {
                 if !callers.contains(&holder.caller) {
                     callers.push(holder.caller);
                     let waits = users.iter().filter(|user| !user.is_held && user.caller == holder.caller);
-                    awaited.extend(waits.map(|user| &user.target));
+                    awaited.extend(waits.flat_map(|user| &user.targets));
                 }
             }
         }
@@ -154,6 +166,8 @@ impl SessionTurn {
 
 impl Drop for SessionTurn {
     fn drop(&mut self) {
-        self.users.0.send_modify(|users| users.retain(|user| user.id != self.id));
+        if !self.is_kept {
+            self.users.0.send_modify(|users| users.retain(|user| user.id != self.id));
+        }
     }
 }

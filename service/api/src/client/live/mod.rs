@@ -42,10 +42,7 @@ impl ConfigError {
     /// Returns whether the cluster did not respond, or cannot serve requests now.
     fn is_outage(&self) -> bool {
         matches!(self, Self::Request(ClientError::Problem(problem)) if problem.retryable || 500 <= problem.status())
-            || matches!(
-                self,
-                Self::Request(ClientError::Unreachable { .. } | ClientError::OutcomeUnknown { .. })
-            )
+            || matches!(self, Self::Request(error) if error.is_without_response())
     }
 }
 

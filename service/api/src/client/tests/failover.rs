@@ -7,7 +7,6 @@ use std::{
 };
 
 use reqwest::Method;
-use serde_json::json;
 use tokio::sync::oneshot;
 
 use crate::{
@@ -16,7 +15,7 @@ use crate::{
     client::{
         Call, Client, WatchItem,
         tests::{
-            TEST_TIMEOUT, client, held, json, keepalive_view,
+            TEST_TIMEOUT, client, json, keepalive_view,
             mock_server::{MockAction, MockResponse, MockServer, StreamChunk, StreamEnd},
             problem, refusing, unhedged, with_timeout,
         },
@@ -98,24 +97,25 @@ async fn a_watch_opens_past_a_silent_connection() {
 }
 
 #[tokio::test]
-async fn a_wait_on_a_silent_node_keeps_its_session_and_is_repeated_after_the_grant() {
-    let queued = json!({ "state": "queued", "claim": "mine", "session": "c-42", "position": 1 });
-    let granted = || MockAction::Respond(json(200, &held("mine", "c-42")));
-    let script = [MockAction::Hang, MockAction::Respond(json(200, &queued)), renewed(), granted(), granted()];
-    let server = MockServer::start(script).await;
-    let mut client = client(&[&server]);
-    client.timeouts.overdue = SHORT * 4;
-    let claim = with_timeout(client.put_claim("default", "a", "mine", &waiting())).await.unwrap();
-    assert_eq!(claim.value, held("mine", "c-42"));
-    let put = format!("PUT {CLAIM}");
-    let get = format!("GET {CLAIM}");
-    assert_eq!(server.lines()[..5], [&*put, &*get, "POST /v1/sessions/c-42/keepalive", &*get, &*put]);
+async fn a_response_that_is_not_from_a_node_is_no_response() {
+    let progress = StreamChunk::text("id: ab-5\nevent: progress\ndata: {\"revision\":5}\n\n");
+    let stream = MockAction::Stream(vec![progress], StreamEnd::Stay);
+    let deleted = MockAction::Respond(MockResponse::new(204));
+    let node = MockServer::start([renewed(), renewed(), deleted, stream]).await;
+    let page = |status| MockAction::Respond(MockResponse::foreign(status).body("<html>"));
+    let proxy = MockServer::start([page(404), page(302), page(200), page(200)]).await;
+    client(&[&proxy, &node]).keepalive("s").await.unwrap();
+    client(&[&proxy, &node]).keepalive("s").await.unwrap();
+    client(&[&proxy, &node]).delete_claim("default", "a", "mine").await.unwrap();
+    let mut watch = client(&[&proxy, &node]).watch_config("default", &WatchQuery::default());
+    assert!(matches!(with_timeout(watch.next()).await.unwrap(), WatchItem::Progress(_)));
+    assert_eq!((proxy.lines(), node.lines().len()), (node.lines(), 4));
 }
 
 #[tokio::test]
 async fn a_rejection_is_not_definite_while_a_silent_node_has_the_same_request() {
     let rejected = |code| MockAction::Respond(problem(Problem::new(code, "no")));
-    let script = [MockAction::Hang, rejected(ErrorCode::ClaimNotFound), rejected(ErrorCode::LockHeld)];
+    let script = [MockAction::Hang, rejected(ErrorCode::LockHeld)];
     let server = MockServer::start(script).await;
     let mut client = client(&[&server]);
     client.timeouts.overdue = SHORT * 4;

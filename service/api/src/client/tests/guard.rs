@@ -230,13 +230,58 @@ async fn a_cancelled_wait_leaves_the_queue() {
 }
 
 #[tokio::test]
-async fn a_dropped_guard_of_its_own_session_stops_its_keepalives() {
+async fn a_dropped_guard_of_its_own_session_releases_its_lock() {
+    let fixture = LockFixture::new([granted(201), deleted()]).await;
+    let guard = fixture.request().acquire().await.unwrap();
+    let lost = guard.lost();
+    // That thread has no runtime.
+    std::thread::spawn(move || drop(guard)).join().unwrap();
+    assert_eq!(with_timeout(lost).await, Lost::GivenUp);
+    fixture.server.wait_for(2).await;
+    assert_eq!(fixture.server.lines(), [PUT, DELETE]);
+}
+
+#[test]
+fn guards_and_acquires_can_be_dropped_during_and_after_the_shutdown_of_their_runtime() {
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let guard = runtime.block_on(async {
+        let fixture = LockFixture::new([granted(201), granted(201), MockAction::Hang]).await;
+        let guard = fixture.request().acquire().await.unwrap();
+        let other = fixture.request().acquire().await.unwrap();
+        let waiting = client_on(&fixture.clock, &[&fixture.server]).lock("default", "b").wait(Duration::MAX);
+        tokio::spawn(async move { (waiting.acquire().await, other) });
+        fixture.server.wait_for(3).await;
+        guard
+    });
+    drop(runtime);
+    let lost = guard.lost();
+    drop(guard);
+    assert_eq!(futures_util::FutureExt::now_or_never(lost), Some(Lost::GivenUp));
+}
+
+#[tokio::test]
+async fn a_detached_guard_of_its_own_session_only_stops_its_keepalives() {
     let fixture = LockFixture::new([granted(201), renewed()]).await;
     let guard = fixture.request().acquire().await.unwrap();
     let lost = guard.lost();
-    drop(guard);
+    guard.detach();
     // The lease outlives the guard only in this future; without keepalives it runs out.
     fixture.clock.advance(USABLE);
     assert_eq!(with_timeout(lost).await, Lost::LeaseRanOut);
     assert_eq!(fixture.server.lines(), [PUT]);
+}
+
+#[tokio::test]
+async fn a_maximum_hold_ends_only_its_own_lock() {
+    let grant = || MockAction::Respond(json(201, &held("mine", "s")));
+    let fixture = LockFixture::new([session_created(), grant(), grant(), deleted()]).await;
+    let session = given_session(&fixture).await;
+    let limited =
+        fixture.request().session(&session).max_hold(Duration::from_secs(1)).acquire().await.unwrap();
+    let other = fixture.request().claim("other").session(&session).acquire().await.unwrap();
+    fixture.clock.advance(Duration::from_secs(1));
+    assert!(!limited.is_held() && limited.is_overdue());
+    assert_eq!(with_timeout(limited.lost()).await, Lost::GivenUp);
+    assert_eq!(fixture.server.wait_for(4).await[3].line(), DELETE);
+    assert!(other.is_held() && session.is_live());
 }

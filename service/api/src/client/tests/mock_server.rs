@@ -58,7 +58,13 @@ pub(super) struct MockResponse {
 }
 
 impl MockResponse {
+    /// Returns a response of a node.
     pub(super) fn new(status: u16) -> Self {
+        Self::foreign(status).header("Cluster-Id", "c1")
+    }
+
+    /// Returns a response of something else, such as a proxy.
+    pub(super) fn foreign(status: u16) -> Self {
         Self { status, headers: Vec::new(), body: Vec::new() }
     }
 
@@ -236,8 +242,7 @@ async fn send_stream(
     chunks: Vec<StreamChunk>,
     end: StreamEnd,
 ) -> Option<()> {
-    let head =
-        "HTTP/1.1 200 Scripted\r\nContent-Type: text/event-stream\r\nTransfer-Encoding: chunked\r\n\r\n";
+    let head = "HTTP/1.1 200 Scripted\r\nCluster-Id: c1\r\nContent-Type: text/event-stream\r\nTransfer-Encoding: chunked\r\n\r\n";
     stream.write_all(head.as_bytes()).await.ok()?;
     for part in chunks {
         match part {

@@ -9,6 +9,7 @@ mod guard;
 mod mock_server;
 mod session;
 mod transport;
+mod waiting;
 mod watch;
 
 use std::{sync::Arc, time::Duration};

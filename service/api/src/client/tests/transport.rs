@@ -194,7 +194,7 @@ async fn a_write_without_a_key_is_tried_again_after_a_503() {
 
 #[tokio::test]
 async fn a_503_from_a_proxy_leaves_the_outcome_unknown() {
-    let proxy = MockResponse::new(503).body("upstream reset");
+    let proxy = MockResponse::foreign(503).body("upstream reset");
     let server = MockServer::start([MockAction::Respond(proxy), MockAction::Respond(written())]).await;
     let error = put(&client(&[&server]), IdempotencyKey::Without).await.unwrap_err();
     assert!(matches!(error, ClientError::OutcomeUnknown { attempts: 1, .. }), "{error}");
@@ -284,12 +284,13 @@ async fn a_rejected_claim_after_a_lost_response_leaves_the_outcome_unknown() {
 #[tokio::test]
 async fn a_foreign_response_is_a_protocol_error() {
     let server = MockServer::start([
-        MockAction::Respond(MockResponse::new(404).body("not here")),
+        MockAction::Respond(MockResponse::foreign(404).body("not here")),
         MockAction::Respond(MockResponse::new(200).body("<html>")),
     ])
     .await;
     let client = client(&[&server]);
-    let error = client.get_namespace("default", &ReadQuery::default()).await.unwrap_err();
+    // A write without a key is not retried.
+    let error = put(&client, IdempotencyKey::Without).await.unwrap_err();
     assert!(matches!(error, ClientError::Protocol { status: 404, .. }), "{error}");
     assert_eq!(error.applied(), Applied::Unknown);
     let error = client.put_namespace("default").await.unwrap_err();
@@ -336,6 +337,7 @@ async fn conditions_and_guards_of_a_write_become_headers() {
     assert_eq!(seen[0].body, [0, 255]);
     for (name, value) in [
         ("if-match", "\"8\""),
+        ("holdfast-path", "/v1/namespaces/default/config/app/a%20b"),
         ("holdfast-guard", "lock=jobs/a; token=7"),
         ("holdfast-managed-by", "git"),
         ("content-type", "image/png"),
