@@ -33,9 +33,10 @@ use holdfast_api::claims::{ClaimMode, ContestKind};
 use holdfast_api::client::{Lost, Session};
 use holdfast_api::duration;
 use holdfast_runtime::exit::{ExitReason, Fatal};
-use holdfast_types::limits::LOCK_DELAY_MS_MAX;
+use holdfast_types::limits::{LOCK_DELAY_MS_MAX, MIN_HOLD_MS_MAX};
 pub use reexec::run_hidden;
 
+use crate::config::retention::parse_age;
 use crate::lock_run::hold::{LockHolder, RunOutcome};
 use crate::lock_run::signals::{ForwardedSignal, Signals};
 use crate::lock_run::timing::Timing;
@@ -79,13 +80,13 @@ pub struct RunArgs {
     #[arg(long, value_name = "TIME", default_value = "15s", value_parser = duration::parse)]
     ttl: Duration,
     /// How long to wait in the queue: a duration such as 500ms, 30s or 10m, 0 to try once, or
-    /// `forever`
+    /// `forever`. The wait also outlasts an outage of the cluster
     #[arg(long, value_name = "TIME", default_value = "30s", value_parser = wait)]
     #[arg(default_value_if("min_hold", clap::builder::ArgPredicate::IsPresent, "0"))]
     wait: WaitLimit,
-    /// Keep others out for this long after the grant, up to 1h, even if CMD ends sooner. A short
+    /// Keep others out for this long after the grant, up to 30d, even if CMD ends sooner. A short
     /// job then runs once, however its replicas are staggered. --wait defaults to 0 with it
-    #[arg(long, value_name = "TIME", value_parser = lock_delay)]
+    #[arg(long, value_name = "TIME", value_parser = min_hold)]
     min_hold: Option<Duration>,
     /// Stop CMD and release the lock this long after the grant
     #[arg(long, value_name = "TIME", value_parser = duration::parse)]
@@ -144,11 +145,29 @@ enum WaitLimit {
     Forever,
 }
 
+impl WaitLimit {
+    const fn time(self) -> Duration {
+        match self {
+            Self::For(time) => time,
+            Self::Forever => Duration::MAX,
+        }
+    }
+}
+
 fn wait(text: &str) -> Result<WaitLimit, duration::DurationError> {
     match text {
         "0" => Ok(WaitLimit::For(Duration::ZERO)),
         "forever" => Ok(WaitLimit::Forever),
         time => duration::parse(time).map(WaitLimit::For),
+    }
+}
+
+fn min_hold(text: &str) -> Result<Duration, String> {
+    let hold_ms = parse_age(text)?;
+    if MIN_HOLD_MS_MAX < hold_ms {
+        Err("the limit is 30d".to_owned())
+    } else {
+        Ok(Duration::from_millis(hold_ms))
     }
 }
 
@@ -402,6 +421,13 @@ mod tests {
         assert_eq!(wait("forever"), Ok(WaitLimit::Forever));
         assert_eq!(wait("30"), Err(duration::DurationError::UnitMissing("30".to_owned())));
         assert_eq!(wait("ever"), Err(duration::DurationError::Malformed));
+    }
+
+    #[test]
+    fn a_minimum_hold_is_at_most_thirty_days() {
+        assert_eq!(min_hold("23h"), Ok(Duration::from_secs(23 * 3_600)));
+        assert_eq!(min_hold("30d"), Ok(Duration::from_millis(MIN_HOLD_MS_MAX)));
+        assert!(min_hold("30d1ms").is_err());
     }
 
     #[test]

@@ -47,7 +47,7 @@ pub(crate) struct AcquireArgs {
     #[arg(long, value_name = "TIME", default_value = "10m", value_parser = duration::parse)]
     ttl: Duration,
     /// How long to wait in the queue: a duration such as 500ms, 30s or 10m, 0 to try once, or
-    /// `forever`
+    /// `forever`. The wait also outlasts an outage of the cluster
     #[arg(long, value_name = "TIME", default_value = "30s", value_parser = wait)]
     wait: WaitLimit,
     /// Label that identifies this job in the list of holders and waiters
@@ -121,8 +121,7 @@ async fn acquire_and_print(run: &LockRun<'_>) -> Result<u8, RunError> {
         release(run, session, true).await;
         return Err(RunError::new(RunExit::Failed, format!("released {}: {fatal}", run.what())));
     }
-    // Dropping the guard would release the lock.
-    std::mem::forget(guard);
+    guard.detach();
     Ok(0)
 }
 

@@ -1,45 +1,70 @@
 //! The display during a wait: one updating line on a terminal, and one line per change elsewhere.
 
+use std::convert::Infallible;
 use std::time::Duration;
 
-use holdfast_api::claims::QueuedClaim;
+use holdfast_api::claims::{ContestKind, QueuedClaim};
+use holdfast_api::client::Client;
 use holdfast_api::duration;
 use holdfast_api::holds::HoldView;
 use holdfast_api::locks::HolderView;
+use holdfast_api::query::{Consistency, ReadQuery};
 use holdfast_api::terminal::printable;
 use indicatif::{ProgressBar, ProgressStyle};
+use tokio::sync::watch;
 
-use crate::lock_run::notify;
+use crate::lock_run::{LockRun, notify};
 
 /// The interval of the spinner.
 const TICK_PERIOD: Duration = Duration::from_millis(120);
 
+/// Displays each state of the queued claim. Never returns.
+pub(super) async fn show_progress(
+    run: &LockRun<'_>,
+    client: &Client,
+    mut queued: watch::Receiver<Option<QueuedClaim>>,
+) -> Infallible {
+    let stale = ReadQuery { consistency: Some(Consistency::Stale), ..ReadQuery::default() };
+    let mut progress = WaitProgress::start(&run.what());
+    let mut hold = None;
+    while queued.changed().await.is_ok() {
+        let Some(claim) = queued.borrow_and_update().clone() else { continue };
+        // A claim does not show the lock's hold, which is what is left to explain a wait without holders.
+        let may_have_hold = progress.is_new || claim.holders.is_empty() || hold.is_some();
+        if run.kind == ContestKind::Lock
+            && may_have_hold
+            && let Ok(status) = client.get_lock_status(&run.target.namespace, &run.name, &stale).await
+        {
+            hold = status.value.hold;
+        }
+        progress.show(&claim, hold.as_ref());
+    }
+    std::future::pending().await
+}
+
 /// Shows the queue position on standard error. Dropping it clears the line from the terminal.
 #[derive(Debug)]
-pub(super) struct WaitProgress {
+struct WaitProgress {
     line: ProgressBar,
     what: String,
     /// The position, the holders' claim ids and the hold's token that were shown last.
     shown: Option<(u64, Vec<String>, Option<u64>)>,
-    /// The hold of the lock, as it was last read.
-    pub(super) hold: Option<HoldView>,
-    text: String,
+    is_new: bool,
 }
 
 impl WaitProgress {
     /// Creates a display that stays hidden until the first update.
-    pub(super) fn start(what: &str, hold: Option<HoldView>) -> Self {
+    fn start(what: &str) -> Self {
         let line = ProgressBar::new_spinner();
         let style = ProgressStyle::with_template("{spinner} waiting {elapsed} for {msg}");
         line.set_style(style.expect("the template names known fields"));
-        Self { line, what: what.to_owned(), shown: None, hold, text: "queue position unknown".to_owned() }
+        Self { line, what: what.to_owned(), shown: None, is_new: true }
     }
 
     /// Shows the claim's position and the holders.
-    pub(super) fn show(&mut self, view: &QueuedClaim) {
-        self.text =
-            format!("position {}, {}", view.position, obstacles(&view.holders, self.hold.as_ref(), None));
-        let text = format!("{}: {}", self.what, self.text);
+    fn show(&mut self, view: &QueuedClaim, hold: Option<&HoldView>) {
+        self.is_new = false;
+        let text = format!("{}: {}", self.what, queue_status(view, hold));
         if !self.line.is_hidden() {
             self.line.set_message(text);
             self.line.enable_steady_tick(TICK_PERIOD);
@@ -47,16 +72,11 @@ impl WaitProgress {
         }
         // The holding time changes constantly, so it does not count as a change.
         let holders = view.holders.iter().map(|holder| holder.claim.clone()).collect();
-        let now = Some((view.position, holders, self.hold.as_ref().map(|hold| hold.token)));
+        let now = Some((view.position, holders, hold.map(|hold| hold.token)));
         if self.shown != now {
             self.shown = now;
             notify(&format!("waiting for {text}"));
         }
-    }
-
-    /// Returns the last known position and holders.
-    pub(super) fn last_status(&self) -> &str {
-        &self.text
     }
 }
 
@@ -64,6 +84,11 @@ impl Drop for WaitProgress {
     fn drop(&mut self) {
         self.line.finish_and_clear();
     }
+}
+
+/// Describes a claim's position, and what is in its way.
+pub(super) fn queue_status(claim: &QueuedClaim, hold: Option<&HoldView>) -> String {
+    format!("position {}, {}", claim.position, obstacles(&claim.holders, hold, None))
 }
 
 /// Describes why a lock is not granted.

@@ -77,7 +77,7 @@ async fn a_lock_is_held_between_steps_until_it_is_released_or_lost() -> Result<(
 async fn a_job_keeps_its_lock_between_its_minimum_and_maximum_hold_time() -> Result<()> {
     let cluster = Cluster::start(1).await?;
     let shell = Shell::at(&cluster.endpoints())?;
-    let once = ["lock", "run", "user:ann@example.com", "--min-hold", "1h", "--", "echo", "ran"];
+    let once = ["lock", "run", "user:ann@example.com", "--min-hold", "30d", "--", "echo", "ran"];
     assert_eq!(shell.text(&once)?, "ran\n");
     shell.refusal(120, &once)?;
     ensure!(

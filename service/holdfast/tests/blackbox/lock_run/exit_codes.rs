@@ -103,8 +103,8 @@ async fn an_unavailable_cluster_is_122() -> Result<()> {
         LockRunCli::with_endpoints(&closed.iter().map(ToString::to_string).collect::<Vec<_>>())?;
     let leaderless = LockRunCli::with_endpoints(&waiting.endpoints())?;
     let (unreachable, leaderless) = tokio::join!(
-        unreachable.output(["any", "--", "echo", "ran"]),
-        leaderless.output(["any", "--", "echo", "ran"])
+        unreachable.output(["any", "--wait", "1s", "--", "echo", "ran"]),
+        leaderless.output(["any", "--wait", "1s", "--", "echo", "ran"])
     );
     for (output, why) in
         [(unreachable?, "no endpoint responded"), (leaderless?, "does not belong to a cluster")]

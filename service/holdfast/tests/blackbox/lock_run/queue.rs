@@ -41,7 +41,7 @@ async fn waiters_print_their_position_and_the_holder_and_are_granted_in_order() 
 }
 
 #[tokio::test]
-async fn a_waiter_that_is_stopped_leaves_the_queue_and_does_not_get_the_lock() -> Result<()> {
+async fn a_waiter_that_is_stopped_leaves_the_queue_and_joins_it_again_when_it_resumes() -> Result<()> {
     let (_cluster, program) = one_node().await?;
     let mut holder = program.start(["stale", "--", "sh", "-c", "echo up; sleep 1000"])?;
     ensure!(holder.line().await? == "up");
@@ -54,9 +54,8 @@ async fn a_waiter_that_is_stopped_leaves_the_queue_and_does_not_get_the_lock() -
     holder.signal(Signal::TERM)?;
     ensure!(next.line().await? == "ran");
     ensure!(next.exit_code().await? == 0);
-    // Once resumed, it finds that its claim has left the queue.
     stopped.signal(Signal::CONT)?;
-    let code = stopped.exit_code().await?;
-    ensure!(code == 122 || code == 120, "{code}");
+    ensure!(stopped.line().await? == "ran");
+    ensure!(stopped.exit_code().await? == 0);
     Ok(())
 }
