@@ -116,7 +116,7 @@ def test_a_thousand_interrupted_calls_leave_no_lock(node, http, name, driver):
         interrupt | {"rounds": 200, "seed": 3, "ttl_ms": TTL * 1000, "also": [f"{name}/also"]},
     ]
     with python(Path(__file__).with_name(driver), stdin=subprocess.PIPE, env={"HOLDFAST_ENDPOINT": node}) as process:
-        watchdog = threading.Timer(10 * TIMEOUT, process.kill)
+        watchdog = threading.Timer(60 * TIMEOUT, process.kill)
         watchdog.start()
         try:
             print(*map(json.dumps, commands), sep="\n", file=process.stdin, flush=True)

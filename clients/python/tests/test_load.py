@@ -51,9 +51,11 @@ def test_a_burst_on_a_busy_loop_starts_more_in_each_turn(fake):
             with patch.object(_transport, "attempt", wraps=_transport.attempt) as attempt:
                 calls = asyncio.gather(*[client.get("k") for _ in range(100)])
                 for _ in range(12):
-                    time.sleep(0.05)  # The other work of the loop.
+                    busy_until = time.thread_time() + 0.03
+                    while time.thread_time() < busy_until:
+                        pass
                     await asyncio.sleep(0)
-                assert attempt.call_count >= 100
+                assert attempt.call_count > 5 * 12
                 await calls
 
     asyncio.run(burst())

@@ -5,9 +5,8 @@ A renewal needs dozens of turns, and each would take seconds if it had a step of
 
 import asyncio
 import math
+import time
 from collections import deque
-
-from . import _clock
 
 _STARTS_MIN = 4
 _STARTS_MAX = 128
@@ -30,14 +29,14 @@ class Pace:
             await self._waiting[-1]
         else:
             self._is_counting = True
-            loop.call_soon(self._admit, _clock.monotonic(), math.inf, 1)
+            loop.call_soon(self._admit, time.thread_time(), math.inf, 1)
 
     def _admit(self, previous_at: float, shortest: float, turns: int) -> None:
-        """Runs once in each turn of a burst. The shortest turn shows how busy the loop is without the burst."""
+        """Runs in each turn of a burst. The least CPU time of one shows how busy the loop is without the burst."""
         if not self._waiting:
             self._is_counting = False
             return
-        current = _clock.monotonic()
+        current = time.thread_time()
         shortest = min(shortest, current - previous_at)
         affordable = min(int(shortest / _REQUEST_TIME), _STARTS_MAX) if turns >= _SAMPLES_MIN else 0
         for _ in range(min(max(affordable, _STARTS_MIN), len(self._waiting))):
