@@ -18,7 +18,7 @@ use crate::error::{self, ApiError};
 use crate::relay::HttpRelay;
 use crate::request::{Context, with_relay};
 
-/// How long a node tries to release an abandoned claim. After that, the claim ends with its wait or session.
+/// How long a node tries to release an abandoned claim. The leader also ends a queued one by itself.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long an error response waits for the release.
 const RESPONSE_DELAY_MAX: Duration = Duration::from_secs(1);
@@ -98,7 +98,7 @@ impl PendingRelease {
                 namespace = claim.lock.namespace.as_str(),
                 lock = claim.lock.lock.as_str(),
                 claim = claim.claim.as_str(),
-                "failed to release an abandoned claim; it ends with its wait or session"
+                "failed to release an abandoned claim; if it was granted, it ends with its session"
             );
         }
     }

@@ -16,12 +16,22 @@ use crate::error::{self, ApiError};
 use crate::request::Context;
 use crate::{App, respond};
 
-/// Acquires the locks of a request whose body was parsed into `sent`, after it has `released` a claim.
+/// The kinds of requests for a claim.
+pub(super) enum AcquireKind {
+    /// Its client can repeat it.
+    Repeatable,
+    /// The same, and it first releases this claim.
+    After(ClaimRef),
+    /// Only its response has the claim's id.
+    Once,
+}
+
+/// Acquires the locks of a request whose body was parsed into `sent`.
 pub(super) async fn acquire(
     app: &App,
     context: &Context,
     acquisition: Acquisition,
-    released: Option<ClaimRef>,
+    kind: AcquireKind,
     sent: &(impl Serialize + Sync),
 ) -> Result<Response, ApiError> {
     context.relay.shrink_body(sent);
@@ -31,9 +41,12 @@ pub(super) async fn acquire(
     let claim = acquisition.claim().claim;
     let label = label.clone();
     let locks = acquisition.locks();
-    let acquired = match released {
-        Some(released) => Box::pin(app.service.requeue(&context.caller, released, acquisition)).await,
-        None => app.service.acquire(&context.caller, acquisition).await,
+    let acquired = match kind {
+        AcquireKind::Repeatable => app.service.acquire(&context.caller, acquisition).await,
+        AcquireKind::After(released) => {
+            Box::pin(app.service.requeue(&context.caller, released, acquisition)).await
+        }
+        AcquireKind::Once => Box::pin(app.service.acquire_once(&context.caller, acquisition)).await,
     };
     let Revised { value, revision } = acquired.map_err(|error| naming_hold(app, &locks, error.into()))?;
     Ok(match value {

@@ -13,7 +13,7 @@ use holdfast_node::service::{Acquisition, GetClaim, Revised};
 use http::StatusCode;
 
 use crate::abandoned::ReleaseOnDrop;
-use crate::acquire::{self, LiveClaim};
+use crate::acquire::{self, AcquireKind, LiveClaim};
 use crate::error::{self, ApiError};
 use crate::lock_names::{claim_ref, kind_and_name, lock_ref};
 use crate::request::{self, Context, in_range, invalid_field, short_text};
@@ -84,7 +84,8 @@ async fn put_claim(
         ));
     }
     let (sent, _) = request::json::<ClaimBody>(&context, body).await?;
-    acquire::acquire(&app, &context, acquisition(claim, &sent)?, released, &sent).await
+    let request = released.map_or(AcquireKind::Repeatable, AcquireKind::After);
+    acquire::acquire(&app, &context, acquisition(claim, &sent)?, request, &sent).await
 }
 
 /// `POST …/claims`: acquires the lock with an id that this node chooses before it forwards the request.
@@ -101,14 +102,14 @@ async fn create(
     let keyed = context.idempotency_key()?.is_some();
     let (sent, _) = request::json::<ClaimBody>(&context, body).await?;
     context.relay.put_at(&location);
-    let acquiring = acquire::acquire(&app, &context, acquisition(claim.clone(), &sent)?, None, &sent);
+    let acquisition = acquisition(claim.clone(), &sent)?;
     // Such a client asks to stay queued without a request, and can find the claim through its session.
     let outlives_request = sent.keep_waiting && sent.session.is_some();
     let result = if keyed || outlives_request {
-        acquiring.await
+        acquire::acquire(&app, &context, acquisition, AcquireKind::Repeatable, &sent).await
     } else {
         let release_on_drop = ReleaseOnDrop::new(&app, &context, claim, &location);
-        let result = acquiring.await;
+        let result = Box::pin(acquire::acquire(&app, &context, acquisition, AcquireKind::Once, &sent)).await;
         release_on_drop.settle(context.relay.take_response().map_or(result, Ok)).await
     };
     // The id is derived from the idempotency key, so a claim conflict means that the key was reused.
@@ -156,7 +157,7 @@ fn acquisition(claim: ClaimRef, sent: &ClaimBody) -> Result<Acquisition, ApiErro
     let if_held = if_held(wait_ms, keep_waiting)?;
     let label = short_text("/label", label.unwrap_or_default(), limits::LABEL_BYTES_MAX)?;
     let acquire = Acquire { claim, owner, mode, if_held, label };
-    match in_range("/min_hold_ms", min_hold_ms.unwrap_or(0), 0, limits::LOCK_DELAY_MS_MAX)? {
+    match in_range("/min_hold_ms", min_hold_ms.unwrap_or(0), 0, limits::MIN_HOLD_MS_MAX)? {
         0 => Ok(Acquisition::Claim(acquire)),
         _ if acquire.claim.lock.lock.as_election().is_some() => {
             Err(invalid_field("/min_hold_ms", "a minimum hold is only for locks, not for elections"))
@@ -253,8 +254,7 @@ pub(crate) async fn hold(
     let (context, body) = Context::without_query(request)?;
     let claim = claim_ref(ContestKind::Lock, path)?;
     let (holdfast_api::locks::HoldRequest { min_hold_ms, .. }, _) = request::json(&context, body).await?;
-    let min_hold_ms =
-        request::in_range("/min_hold_ms", min_hold_ms, 0, holdfast_core::limits::LOCK_DELAY_MS_MAX)?;
+    let min_hold_ms = request::in_range("/min_hold_ms", min_hold_ms, 0, limits::MIN_HOLD_MS_MAX)?;
     Ok(respond::no_content(app.service.hold_lock(&context.caller, claim, min_hold_ms).await?))
 }
 

@@ -61,7 +61,7 @@ pub(crate) async fn put(
         if_held: if_held(wait_ms, keep_waiting)?,
         label: short_text("/label", label.unwrap_or_default(), limits::LABEL_BYTES_MAX)?,
     };
-    acquire::acquire(&app, &context, Acquisition::Set(acquire), None, &sent).await
+    acquire::acquire(&app, &context, Acquisition::Set(acquire), acquire::AcquireKind::Repeatable, &sent).await
 }
 
 /// `GET …/lock-sets/{claim}`: the set's state, for example after a lost response.

@@ -33,6 +33,8 @@ pub const TTL_MS_DEFAULT: u64 = 15_000;
 pub const LOCK_DELAY_MS_MAX: u64 = 3_600_000;
 /// The longest maintenance hold: 30 days, so that a forgotten one ends.
 pub const MAINTENANCE_MS_MAX: u64 = 2_592_000_000;
+/// The longest minimum hold: 30 days, which is enough for a monthly job.
+pub const MIN_HOLD_MS_MAX: u64 = 2_592_000_000;
 /// The longest wait of one claim.
 pub const WAIT_MS_MAX: u64 = 3_600_000;
 /// Claims and ephemeral keys of one session. They are bounded because a single entry ends them all.

@@ -71,7 +71,7 @@ fn field_limits() -> Vec<(&'static str, &'static str, Value)> {
         ("RetentionChange", "versions", number(1, limits::RETAINED_VERSIONS_MAX)),
         ("RetentionChange", "age_ms", number(1, limits::RETAINED_MS_MAX)),
         ("RetentionChange", "bytes", number(1, limits::RETAINED_BYTES_MAX)),
-        ("ClaimRequest", "min_hold_ms", number(0, limits::LOCK_DELAY_MS_MAX)),
+        ("ClaimRequest", "min_hold_ms", number(0, limits::MIN_HOLD_MS_MAX)),
         ("MaintenanceRequest", "for_ms", number(1, limits::MAINTENANCE_MS_MAX)),
         (
             "MaintenanceRequest",
@@ -79,7 +79,7 @@ fn field_limits() -> Vec<(&'static str, &'static str, Value)> {
             narrowed(text(limits::REASON_BYTES_MAX), &json!({ "minLength": 1 })),
         ),
         ("MaintenanceRequest", "by", text(limits::LABEL_BYTES_MAX)),
-        ("HoldRequest", "min_hold_ms", number(0, limits::LOCK_DELAY_MS_MAX)),
+        ("HoldRequest", "min_hold_ms", number(0, limits::MIN_HOLD_MS_MAX)),
         ("ReleaseRequest", "prefixes", layers()),
         ("ReleaseRequest", "name", id()),
         ("ReleaseRequest", "message", json!({ "maxLength": limits::MESSAGE_BYTES_MAX })),

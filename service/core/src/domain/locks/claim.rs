@@ -88,7 +88,7 @@ pub(crate) enum ClaimStatus {
 }
 
 impl Claim {
-    fn is_asked_by(&self, acquire: &Acquire) -> bool {
+    pub(super) fn is_asked_by(&self, acquire: &Acquire) -> bool {
         let same_owner = match &acquire.owner {
             ClaimOwner::Session(id) => self.own_ttl_ms.is_none() && self.session == *id,
             ClaimOwner::OwnSession { ttl_ms } => self.own_ttl_ms == Some(*ttl_ms),

@@ -9,3 +9,4 @@ pub(super) mod hold;
 pub(super) mod holders;
 pub(super) mod lock;
 pub(super) mod lock_set;
+mod repeat;

@@ -91,6 +91,10 @@ impl Operation for Enqueue {
     }
 
     async fn execute(&self, leader: &Service, requester: &Requester) -> Result<Revised<Acquired>> {
+        let command = self.acquisition.command();
+        if self.request.is_some() && leader.raft.read(|view| view.is_repeated_claim(&command))? {
+            return Box::pin(self.resume(leader, requester, &command)).await;
+        }
         if let (Acquisition::Claim(acquire), Some(_)) = (&self.acquisition, self.request)
             && leader.waits.has_rival(&acquire.claim)
         {
@@ -102,13 +106,43 @@ impl Operation for Enqueue {
 }
 
 impl Enqueue {
+    /// Continues the wait for a claim that exists. Waiters repeat their requests every few seconds, so that is only a read:
+    /// they write nothing, and still learn of their grants while writes are refused.
+    async fn resume(
+        &self,
+        leader: &Service,
+        requester: &Requester,
+        command: &Command,
+    ) -> Result<Revised<Acquired>> {
+        let received_at_ms = leader.leases.now_ms();
+        leader.raft.confirm_leadership().await?;
+        if requester.is_enforced {
+            leader.decide(requester, &AccessRequest::Write(command))??;
+        }
+        let mut found = leader.read_state(None, |state| state.acquired(&self.acquisition.claim()))?;
+        if let Acquired::Held { is_new, .. } = &mut found.value {
+            *is_new = false;
+        }
+        self.follow_up(leader, requester, found, received_at_ms).await
+    }
+
     async fn propose(&self, leader: &Service, requester: &Requester) -> Result<Revised<Acquired>> {
-        let own_ttl_ms = self.acquisition.own_ttl_ms();
         let received_at_ms = leader.leases.now_ms();
         let Revised { value, revision } =
             leader.propose(requester, self.acquisition.command(), None, self.effect()).await?;
+        let found = Revised { value: leader.acquired(value)?, revision };
+        self.follow_up(leader, requester, found, received_at_ms).await
+    }
 
-        let mut value = leader.acquired(value)?;
+    /// Renews the claim's own session, and begins the request's wait.
+    async fn follow_up(
+        &self,
+        leader: &Service,
+        requester: &Requester,
+        Revised { mut value, revision }: Revised<Acquired>,
+        received_at_ms: u64,
+    ) -> Result<Revised<Acquired>> {
+        let own_ttl_ms = self.acquisition.own_ttl_ms();
         match &mut value {
             // The deadlines follow the state a moment later, and a new session has its whole TTL.
             Acquired::Held { remaining_ms, is_new: true, .. } => *remaining_ms = remaining_ms.or(own_ttl_ms),

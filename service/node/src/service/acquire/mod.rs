@@ -32,6 +32,9 @@ use crate::service::write::Propose;
 use crate::service::{Caller, Result, Revised, Service, ServiceError};
 use crate::waits::{RENEW_PERIOD, Waiter};
 
+/// How long a claim that no client can resume stays queued once its request is gone. That is enough to find a new leader.
+const UNATTENDED_MS_MAX: u64 = 10_000;
+
 /// The locks that a request acquires.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub enum Acquisition {
@@ -127,6 +130,16 @@ impl Acquisition {
         }
     }
 
+    /// Shortens the time for which the leader keeps the claim queued without a request.
+    fn limit_unattended_wait(&mut self) {
+        let (Self::Claim(Acquire { if_held, .. })
+        | Self::WithHold(Acquire { if_held, .. }, _)
+        | Self::Set(AcquireSet { if_held, .. })) = self;
+        if let IfHeld::Queue { wait_ms, .. } = if_held {
+            *wait_ms = UNATTENDED_MS_MAX.min(*wait_ms);
+        }
+    }
+
     /// Returns the TTL of the session that the claim creates, if it creates one.
     const fn own_ttl_ms(&self) -> Option<u64> {
         match self {
@@ -182,9 +195,30 @@ impl Service {
     /// Acquires locks, or returns what became of an earlier request with the same claim id. Waits as long as the acquisition
     /// asks for. The result is [`Acquired::Queued`] only if it also asks to keep waiting.
     pub async fn acquire(&self, caller: &Caller, acquisition: Acquisition) -> Result<Revised<Acquired>> {
+        let (wait, _) = acquisition.wait();
+        self.acquire_within(caller, acquisition, wait).await
+    }
+
+    /// Like [`Self::acquire`], for a claim whose id its client does not know. If this node fails, the leader ends it soon.
+    pub async fn acquire_once(
+        &self,
+        caller: &Caller,
+        mut acquisition: Acquisition,
+    ) -> Result<Revised<Acquired>> {
+        let (wait, _) = acquisition.wait();
+        acquisition.limit_unattended_wait();
+        self.acquire_within(caller, acquisition, wait).await
+    }
+
+    async fn acquire_within(
+        &self,
+        caller: &Caller,
+        acquisition: Acquisition,
+        wait: Duration,
+    ) -> Result<Revised<Acquired>> {
         let command = acquisition.command();
         let audited = self.authorize(caller, AccessRequest::Write(&command)).await?;
-        audited.finish(self.acquire_authorized(caller, acquisition, None).await)
+        audited.finish(self.acquire_authorized(caller, acquisition, wait, None).await)
     }
 
     /// Like [`Self::release`] and then [`Self::acquire`], in one commit. An error says nothing about the release.
@@ -198,7 +232,9 @@ impl Service {
         let acquire = acquisition.command();
         let release = self.authorize(caller, AccessRequest::Write(&release)).await?;
         let acquire = self.authorize(caller, AccessRequest::Write(&acquire)).await?;
-        let acquired = acquire.finish(self.acquire_authorized(caller, acquisition, Some(&released)).await)?;
+        let (wait, _) = acquisition.wait();
+        let acquired =
+            acquire.finish(self.acquire_authorized(caller, acquisition, wait, Some(&released)).await)?;
         release.finish_with(Ok(acquired), |_| None)
     }
 
@@ -227,9 +263,9 @@ impl Service {
         &self,
         caller: &Caller,
         acquisition: Acquisition,
+        wait: Duration,
         released: Option<&ClaimRef>,
     ) -> Result<Revised<Acquired>> {
-        let (wait, _) = acquisition.wait();
         if wait.is_zero() {
             let attempt = |executor| {
                 let enqueue = Enqueue { acquisition: acquisition.clone(), request: None };
