@@ -25,9 +25,9 @@ use crate::service::{Service, ServiceError};
 use crate::waits::Waits;
 use crate::watch::{Feed, TreeFeed};
 
-/// The loop wakes at least this often, so that it soon notices a stall.
+/// The clock of stalls is read at least this often, and so are the deadlines.
 const CHECK_PERIOD: Duration = Duration::from_millis(100);
-/// A loop that is later than this was stalled, and so were the keepalives: all deadlines move by the stall.
+/// A reading that is later than this was stalled, and so were the keepalives: all deadlines move by the stall.
 const STALL_MIN: Duration = Duration::from_millis(200);
 /// The longest pause that a large expiry leaves to clients. It delays the next expiry, for which a lock may be waiting.
 const EXPIRY_PAUSE_MAX: Duration = Duration::from_millis(50);
@@ -57,6 +57,8 @@ pub(crate) struct Leases {
 
 struct Inner {
     origin: Instant,
+    /// The time by which [`Leases::read_clock`] runs again, unless the process stalls.
+    next_reading: Mutex<Instant>,
     shared: Semaphore,
     current: Mutex<Current>,
     followed: watch::Sender<Followed>,
@@ -127,6 +129,7 @@ impl Default for Leases {
         Self {
             inner: Arc::new(Inner {
                 origin: Instant::now(),
+                next_reading: Mutex::new(Instant::now()),
                 shared: Semaphore::new(SHARED_RENEWALS_MAX),
                 current: Mutex::default(),
                 followed,
@@ -349,18 +352,27 @@ impl Leases {
 
     /// Proposes the expiries that are due, while this node leads. Runs for the life of the node.
     pub(crate) async fn expire(self, handle: Handle) {
+        tokio::join!(self.watch_clock(), self.propose_expiries(handle));
+    }
+
+    /// Reads the clock on time, whatever an expiry waits for. So only a stall of the process makes a reading late.
+    async fn watch_clock(&self) {
+        loop {
+            tokio::time::sleep_until(next_tick(CHECK_PERIOD)).await;
+            self.read_clock();
+        }
+    }
+
+    async fn propose_expiries(&self, handle: Handle) {
         let mut last_tick = Instant::now();
         loop {
-            let wake = self.next_check();
-            tokio::time::sleep_until(wake).await;
-            // This precedes `due`, or sessions would expire whose keepalives are still unread because of the stall.
-            self.move_by_stall(wake.elapsed());
+            tokio::time::sleep_until(self.next_check()).await;
             let Some(leader) = handle.status().leading else {
                 last_tick = Instant::now();
                 continue;
             };
 
-            let due = if handle.is_retired() { None } else { self.due(leader) };
+            let due = if handle.is_retired() { None } else { self.due(leader, self.read_clock()) };
             if let Some(expire) = due {
                 let postponed = handle.sessions_without_space(&expire.sessions).await;
                 let Some(expire) = self.postpone(expire, &postponed) else { continue };
@@ -385,6 +397,18 @@ impl Leases {
         wait.map_or(tick, |wait| tick.min(Instant::now() + wait.min(CHECK_PERIOD)))
     }
 
+    /// Returns the time by which deadlines are judged. It first moves them by any stall since the last reading, or sessions
+    /// would expire whose keepalives are still unread because of it.
+    fn read_clock(&self) -> u64 {
+        let mut next_reading = self.inner.next_reading.lock();
+        let now_ms = self.now_ms();
+        let next = next_tick(CHECK_PERIOD);
+        // This is measured last, so that it includes every stall before `now_ms`.
+        let late = std::mem::replace(&mut *next_reading, next).elapsed();
+        self.move_by_stall(late);
+        now_ms
+    }
+
     fn move_by_stall(&self, late: Duration) {
         if late > STALL_MIN {
             let stall_ms = u64::try_from(late.as_millis()).unwrap_or(u64::MAX);
@@ -400,8 +424,7 @@ impl Leases {
     }
 
     /// Returns the expiry to propose: the pending one, or else one for the deadlines that have passed.
-    fn due(&self, leader: LeaderId) -> Option<Expire> {
-        let now_ms = self.now_ms();
+    fn due(&self, leader: LeaderId, now_ms: u64) -> Option<Expire> {
         let mut current = self.current();
         if current.leadership != Some(leader) {
             return None;
@@ -559,6 +582,8 @@ impl Drop for OpenWait {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use holdfast_core::deadlines::Renewal;
     use holdfast_core::domain::{Change, Event};
     use holdfast_core::{LeaderId, NodeId, Revision, SessionId, Term};
@@ -576,6 +601,21 @@ mod tests {
     }
 
     #[test]
+    fn a_late_reading_of_the_clock_moves_the_deadlines_first() {
+        let leases = Leases::default();
+        let leader = LeaderId { term: Term(1), node: NodeId::new(1).unwrap() };
+        leases.current().leadership = Some(leader);
+        let revision = Revision::new(2);
+        let change = Change::SessionCreated { id: SessionId::new("a").unwrap(), ttl_ms: 0, made_by: None };
+        leases.on_events(&[Event { revision, change }], revision);
+
+        *leases.inner.next_reading.lock() -= Duration::from_secs(600);
+        let now_ms = leases.read_clock();
+        assert_eq!(leases.due(leader, now_ms), None);
+        assert!(leases.due(leader, now_ms + 601_000).is_some());
+    }
+
+    #[test]
     fn an_expiry_with_an_unknown_outcome_is_proposed_again_until_a_later_entry_settles_it() {
         let leases = Leases::default();
         let leader = LeaderId { term: Term(1), node: NodeId::new(1).unwrap() };
@@ -587,17 +627,17 @@ mod tests {
         leases.on_events(&[Event { revision, change }], revision);
         let renew = || leases.current().deadlines.renew(&id, 0);
 
-        let expire = leases.due(leader).unwrap();
+        let expire = leases.due(leader, leases.now_ms()).unwrap();
         leases.rejected(&expire);
         assert_eq!(renew(), Renewal::Renewed { ttl_ms: 0 }, "no expiry is pending");
 
-        assert_eq!(leases.due(leader).as_ref(), Some(&expire));
+        assert_eq!(leases.due(leader, leases.now_ms()).as_ref(), Some(&expire));
         leases.outcome_unknown();
-        assert_eq!(leases.due(leader).as_ref(), Some(&expire));
+        assert_eq!(leases.due(leader, leases.now_ms()).as_ref(), Some(&expire));
         leases.rejected(&expire);
         assert_eq!(renew(), Renewal::Expiring, "the first attempt may still be applied");
 
-        assert_eq!(leases.due(leader).as_ref(), Some(&expire));
+        assert_eq!(leases.due(leader, leases.now_ms()).as_ref(), Some(&expire));
         leases.settled(&expire);
         assert_eq!(renew(), Renewal::Renewed { ttl_ms: 0 }, "the entries left it alive");
     }
