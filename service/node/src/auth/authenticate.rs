@@ -75,6 +75,7 @@ impl Service {
         self.auth.counters.failures.get_or_create(&[("reason", error.reason())]).inc();
         if !mode.is_enforced() {
             caller.ignored = (error != CredentialError::Missing).then(|| error.to_string());
+            caller.former_subject = error.former_subject().cloned();
             return Ok(caller);
         }
         let reason = error.to_string();

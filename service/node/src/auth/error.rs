@@ -17,7 +17,7 @@ pub(super) enum CredentialError {
     )]
     UnknownToken,
     #[error("the token has expired; create a new one with `holdfast access token create`")]
-    StaticTokenExpired,
+    StaticTokenExpired(Subject),
     #[error("the admin token was removed from this node's --admin-token-file; use a current one")]
     AdminTokenRemoved,
     #[error("the credential has expired; reconnect with a current one")]
@@ -62,11 +62,11 @@ pub(super) enum CredentialError {
     #[error("the JWT is signed with a key that its issuer does not list; request a new token")]
     UnknownKey(KeySource),
     #[error("the JWT has expired; request a new token, or read the token file again")]
-    JwtExpired(KeySource),
+    JwtExpired(KeySource, Subject),
     #[error("{0}; use a certificate from the nodes' --client-ca-file, or a token")]
     Certificate(String),
     #[error("the client certificate has expired; renew it and reconnect")]
-    CertificateExpired,
+    CertificateExpired(Subject),
 }
 
 /// The values of the metric label `reason`.
@@ -77,7 +77,7 @@ impl CredentialError {
     pub(super) const fn depends_on_policy(&self) -> bool {
         match self {
             Self::UnknownToken
-            | Self::StaticTokenExpired
+            | Self::StaticTokenExpired(_)
             | Self::Revoked(_)
             | Self::Unbound(_)
             | Self::UnknownIssuer
@@ -87,7 +87,7 @@ impl CredentialError {
             | Self::WrongClient
             | Self::NoKeys(_)
             | Self::UnknownKey(_)
-            | Self::JwtExpired(KeySource::Kubernetes) => true,
+            | Self::JwtExpired(KeySource::Kubernetes, _) => true,
             Self::Missing
             | Self::NotTls
             | Self::AdminTokenRemoved
@@ -95,9 +95,9 @@ impl CredentialError {
             | Self::InvalidJwt(_)
             | Self::InvalidClaim(_)
             | Self::LifetimeTooLong(_)
-            | Self::JwtExpired(_)
+            | Self::JwtExpired(..)
             | Self::Certificate(_)
-            | Self::CertificateExpired => false,
+            | Self::CertificateExpired(_) => false,
         }
     }
 
@@ -112,15 +112,29 @@ impl CredentialError {
         }
     }
 
+    /// Returns the subject of a credential that is genuine, but no longer valid.
+    pub(super) const fn former_subject(&self) -> Option<&Subject> {
+        if let Self::StaticTokenExpired(subject)
+        | Self::JwtExpired(_, subject)
+        | Self::CertificateExpired(subject)
+        | Self::Revoked(subject)
+        | Self::Unbound(subject) = self
+        {
+            Some(subject)
+        } else {
+            None
+        }
+    }
+
     /// Returns the value of the metric label `reason`.
     pub(super) const fn reason(&self) -> &'static str {
         match self {
             Self::Missing => "missing",
             Self::Revoked(_) | Self::Unbound(_) => "revoked",
-            Self::StaticTokenExpired
+            Self::StaticTokenExpired(_)
             | Self::ExpiredInUse
-            | Self::JwtExpired(_)
-            | Self::CertificateExpired => "expired",
+            | Self::JwtExpired(..)
+            | Self::CertificateExpired(_) => "expired",
             Self::NotTls
             | Self::UnknownToken
             | Self::AdminTokenRemoved

@@ -81,6 +81,9 @@ pub struct Authenticated {
     pub is_tls: bool,
     /// In permissive mode, the reason why its credential counted as none.
     pub ignored: Option<String>,
+    /// In permissive mode, the subject of its credential if that has expired or was revoked. It gives no right.
+    #[serde(skip)]
+    pub former_subject: Option<holdfast_core::access::Subject>,
 }
 
 impl Authenticated {
@@ -96,7 +99,14 @@ impl Authenticated {
             address: None,
             is_tls: false,
             ignored: None,
+            former_subject: None,
         }
+    }
+
+    /// Returns the subject to which its idempotency keys belong. A retry must find its first attempt even if the credential
+    /// has ended in between.
+    pub fn owner_of_keys(&self) -> Option<&holdfast_core::access::Subject> {
+        self.requester.subject().or(self.former_subject.as_ref())
     }
 }
 

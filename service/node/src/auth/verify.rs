@@ -100,7 +100,7 @@ impl Verifier<'_> {
         let stored_digest = access::TokenDigest(*digest.bytes());
         if let Some(record) = self.policy.token(&stored_digest) {
             if record.expires_ms.is_some_and(|end| end <= self.now_ms) {
-                return Err(CredentialError::StaticTokenExpired);
+                return Err(CredentialError::StaticTokenExpired(record.subject.clone()));
             }
             let principal = Principal {
                 issued_ms: record.created_ms,
@@ -134,7 +134,7 @@ impl Verifier<'_> {
         let grace_ms = self.config.kubernetes.as_ref().map_or(0, |config| millis(config.outage_grace));
         let expires_ms = accepted_until_ms(jwt.expires_ms, outage, grace_ms, self.now_ms);
         if expires_ms <= self.now_ms {
-            return Err(CredentialError::JwtExpired(jwt.source.clone()));
+            return Err(CredentialError::JwtExpired(jwt.source.clone(), jwt.principal.subject.clone()));
         }
         self.unless_revoked(Verified {
             binding: None,
@@ -151,10 +151,6 @@ impl Verifier<'_> {
         let certificate =
             certificate.as_ref().map_err(|why| CredentialError::Certificate(why.to_string()))?;
         let unix_ms = |time: Timestamp| u64::try_from(time.as_millisecond()).unwrap_or(0);
-        let expires_ms = unix_ms(certificate.not_after);
-        if expires_ms <= self.now_ms {
-            return Err(CredentialError::CertificateExpired);
-        }
         // Such a certificate can be withdrawn without a revocation, which would depend on clocks and stay for ever. Versions
         // that would ignore the binding reject a second URI.
         let binding = certificate.uris.get(1).and_then(|uri| uri.strip_prefix("holdfast-binding:"));
@@ -167,6 +163,10 @@ impl Verifier<'_> {
         };
         let subject =
             Subject::new(subject).map_err(|_| invalid("has a name that cannot be used as a subject"))?;
+        let expires_ms = unix_ms(certificate.not_after);
+        if expires_ms <= self.now_ms {
+            return Err(CredentialError::CertificateExpired(subject));
+        }
         if binding.is_some_and(|binding| !is_bound(self.policy, binding, &subject)) {
             return Err(CredentialError::Unbound(subject));
         }
@@ -380,7 +380,10 @@ mod tests {
         };
         cache.insert(&policy, &digest, Arc::new(jwt(None)));
         assert_eq!(error(&policy, 100), None);
-        assert_eq!(error(&policy, 101), Some(CredentialError::JwtExpired(source.clone())));
+        assert_eq!(
+            error(&policy, 101),
+            Some(CredentialError::JwtExpired(source.clone(), jwt(None).principal.subject))
+        );
         let next_policy = Arc::default();
         assert_eq!(error(&next_policy, 1), Some(CredentialError::UnknownToken));
         cache.insert(&policy, &digest, Arc::new(jwt(Some(0))));
@@ -404,6 +407,9 @@ mod tests {
                 .certificate(&certificate)
                 .err()
         };
-        assert_eq!((error(999), error(1000)), (None, Some(CredentialError::CertificateExpired)));
+        assert_eq!(
+            (error(999), error(1000)),
+            (None, Some(CredentialError::CertificateExpired(Subject::new("cn:app").unwrap())))
+        );
     }
 }

@@ -182,7 +182,9 @@ impl Context {
                 &format!("must be 1 to {IDEMPOTENCY_KEY_BYTES_MAX} bytes long"),
             ));
         }
-        let Some(subject) = self.caller.requester().subject() else { return Ok(Some(key.to_owned())) };
+        let Some(subject) = self.caller.authenticated().owner_of_keys() else {
+            return Ok(Some(key.to_owned()));
+        };
         let key = hex(&digest(&[subject.as_str().as_bytes(), key.as_bytes()]));
         self.relay.set_idempotency_key(&key);
         Ok(Some(key))

@@ -7,11 +7,11 @@ use holdfast_api::access::{Revocation, Token};
 use holdfast_api::client::{Client, WatchItem};
 use holdfast_api::path;
 use holdfast_api::query::{Initial, WatchQuery};
-use holdfast_tests::harness::EventStream;
 use holdfast_tests::harness::issuer::MockIssuer;
+use holdfast_tests::harness::{AccessMode, Cluster, EventStream};
 use serde_json::json;
 
-use super::{TIMEOUT, accepted, now, rejected, send, start, whoami, with};
+use super::{TIMEOUT, accepted, now, rejected, send, start, token_record, whoami, with};
 
 #[tokio::test]
 async fn revocation_holds_on_every_listener() -> Result<()> {
@@ -56,6 +56,31 @@ async fn revocation_holds_on_every_listener() -> Result<()> {
     admin.delete_record::<Token>("deleted").await?;
     for endpoint in cluster.endpoints() {
         assert_eq!(send(cluster.http().get(endpoint + &key).bearer_auth(&token)).await?.0, 401);
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn in_permissive_mode_a_retry_after_the_end_of_its_credential_has_no_second_effect() -> Result<()> {
+    let cluster = Cluster::start_secure(1, AccessMode::Permissive).await?;
+    for name in ["expired", "revoked"] {
+        let token = format!("a-token-that-will-be-{name}");
+        let record = token_record(name, &token);
+        cluster.put_record(&record).await?;
+        let put = async || {
+            let url = cluster.nodes()[0].api_url() + &path::config_key("default", name);
+            send(cluster.http().put(url).bearer_auth(&token).header("Idempotency-Key", "once").body("1"))
+                .await
+        };
+        let first = put().await?;
+        if name == "expired" {
+            cluster.put_record(&Token { expires_at: Some(1), ..record }).await?;
+        } else {
+            cluster.put_record(&Revocation { name: format!("token:{name}"), revoked_at: None }).await?;
+        }
+        let (_, identity) = send(whoami(&cluster, 0, &token)).await?;
+        assert!(identity["credential_error"].to_string().contains(name), "{identity}");
+        assert_eq!((first.0, put().await?), (201, first));
     }
     Ok(())
 }
