@@ -63,8 +63,11 @@ fn names_corruption(status: &str) -> bool {
     status.starts_with("Corruption: ") && !status.contains("IO error: ")
 }
 
+/// The text of the error number begins an I/O error or ends the status. A path, which may contain any words, is in between.
 fn names_missing_file(status: &str) -> bool {
-    status.contains("No such file or directory")
+    const NOT_FOUND: &str = "No such file or directory";
+    status.split_once("IO error: ").is_some_and(|(_, error)| error.starts_with(NOT_FOUND))
+        || status.ends_with(NOT_FOUND)
         || status.ends_with("does not exist (create_if_missing is false)")
 }
 
@@ -84,6 +87,10 @@ mod tests {
             ("Corruption: Can't access /000007.sst: IO error: Input/output error", (false, false)),
             ("Corruption: IO error: No such file or directory: /000007.sst", (false, true)),
             ("Invalid argument: /CURRENT: does not exist (create_if_missing is false)", (false, true)),
+            (
+                "IO error: While open a file for lock: /No such file or directory/LOCK: Is a directory",
+                (false, false),
+            ),
             ("IO error: No space left on device: While appending to file", (false, false)),
         ] {
             assert_eq!((names_corruption(status), names_missing_file(status)), expected, "{status}");
