@@ -66,6 +66,11 @@ pub struct HoldfastClusterSpec {
     /// image at the time the cluster was created (see `status.image`), so an
     /// operator upgrade restarts no pod.
     pub image: ImageSpec,
+    /// Finalizes an upgrade: the operator raises the cluster level to at least this, once all members
+    /// support it. Older images then cannot run. The condition `LevelAvailable` shows when it is due.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = 255))]
+    pub level: Option<i32>,
     /// Stops the operator from changing the cluster. It still updates the status.
     pub paused: bool,
     /// Stops all members and keeps their data.
@@ -106,11 +111,11 @@ pub struct HoldfastClusterSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub zookeeper: Option<ZookeeperSpec>,
     /// How long earlier versions of keys are kept, in the namespaces that do not set
-    /// their own retention. It applies without a restart, and may raise the cluster level.
+    /// their own retention. It applies without a restart.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retention: Option<RetentionSpec>,
-    /// Encryption of the members' data. Adding it restarts the members one at a time, and
-    /// raises the cluster level to 5. It cannot be removed.
+    /// Encryption of the members' data. Adding it restarts the members one at a time.
+    /// It cannot be removed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub encryption: Option<EncryptionSpec>,
     /// Confirms a recovery from the permanent loss of the quorum. The operator never
@@ -147,6 +152,7 @@ impl Default for HoldfastClusterSpec {
             etcd: None,
             zookeeper: None,
             retention: None,
+            level: None,
             encryption: None,
             recovery: None,
             standby: None,
@@ -554,7 +560,7 @@ fn partial_pod(_: &mut SchemaGenerator) -> Schema {
 #[derive(JsonSchema, Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct EtcdSpec {
-    /// Serves the API. This raises the cluster level, after which the cluster cannot run older versions.
+    /// Serves the API.
     pub enabled: bool,
     /// Holdfast namespace that holds the keys of etcd clients. It must exist.
     /// It cannot change while the API serves clients.
@@ -573,7 +579,7 @@ impl Default for EtcdSpec {
 #[serde(rename_all = "camelCase", default)]
 #[non_exhaustive]
 pub struct ZookeeperSpec {
-    /// Serves the API. This raises the cluster level, after which the cluster cannot run older versions.
+    /// Serves the API.
     pub enabled: bool,
     /// Holdfast namespace that holds the znodes and no other keys. It is created if necessary.
     /// It cannot change while the API serves clients.

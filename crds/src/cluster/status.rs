@@ -263,6 +263,10 @@ pub struct HoldfastClusterStatus {
     ///   use, or is invalid.
     /// - `NotObserved` (Unknown): No member reports its keys.
     ///
+    /// `LevelAvailable`: Present only while it is True.
+    /// - `UpgradeNotFinalized` (True): Every member supports a higher cluster level.
+    ///   Set `spec.level` once you need no way back to the older image.
+    ///
     /// `VariablesIgnored`: Present only while it is True.
     /// - `Restored` (True): `HOLDFAST_FOUND_` variables have no effect on a cluster
     ///   from a backup. Use `spec.retention`.

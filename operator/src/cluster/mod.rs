@@ -32,6 +32,7 @@ pub(crate) mod events;
 mod execute;
 mod invalid;
 pub(crate) mod last_valid;
+mod level;
 pub mod observe;
 mod reconcile;
 mod retention;

@@ -5,15 +5,11 @@ use holdfast_api::client::{Client, ClientError};
 use holdfast_api::config::RetentionChange;
 use holdfast_crds::cluster::RetentionSpec;
 
-use crate::cluster::observe::Observation;
 use crate::cluster::plan::{Blocked, Guard};
 
-/// Sends the fields that differ to the leader, if there is one. Returns the guard if that fails.
-pub(super) async fn apply(spec: &RetentionSpec, observation: &Observation) -> Option<Blocked> {
-    let observed = &observation.observed;
-    let leader = observed.slots.get(&observed.slot_of(observed.led()?.node_id)?)?;
-    let client = observation.members.client(leader.pod.as_ref()?.ip.as_deref()?).ok()?;
-    let error = update(spec, &client).await.err()?;
+/// Sends the fields that differ to the leader. Returns the guard if that fails.
+pub(super) async fn apply(spec: &RetentionSpec, leader: &Client) -> Option<Blocked> {
+    let error = update(spec, leader).await.err()?;
     let guard = if error.code() == Some(ErrorCode::RouteNotFound) {
         Guard::ImageTooOld
     } else if matches!(&error, ClientError::Problem(problem) if !problem.retryable) {

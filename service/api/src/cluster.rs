@@ -472,6 +472,14 @@ impl LevelView {
     pub const fn new(level: u32, members: Vec<MemberLevelView>) -> Self {
         Self { level, members }
     }
+
+    /// Returns the level to which an administrator can raise the cluster now, if that is higher than its level.
+    #[must_use]
+    pub fn available_level(&self) -> Option<u32> {
+        // `None`, for a member that did not respond, is the lowest value.
+        let lowest = self.members.iter().map(|member| member.supported_level).min()?;
+        lowest.filter(|lowest| self.level < *lowest)
+    }
 }
 
 /// The version of a member, and the highest cluster level that it supports.

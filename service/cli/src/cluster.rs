@@ -140,17 +140,18 @@ enum Command {
         #[arg(long, value_name = "ID|NAME")]
         to: Option<String>,
     },
-    /// Raise the cluster level permanently
+    /// Finalize an upgrade: raise the cluster level permanently
     ///
     /// Every member must support the level: see LEVEL in `holdfast cluster status`. Afterwards,
-    /// builds that do not support it can neither start on a member's data nor join. The level
-    /// also rises by itself when a request first needs it.
-    #[command(after_help = "Example:
+    /// builds that do not support it can neither start on a member's data nor join. A cluster
+    /// reaches the level of the previous release by itself.
+    #[command(after_help = "Examples:
+  holdfast cluster raise-level
   holdfast cluster raise-level 2")]
     RaiseLevel {
-        /// New cluster level
+        /// New cluster level [default: the highest that a member supports]
         #[arg(value_name = "LEVEL", value_parser = clap::value_parser!(u32).range(1..))]
-        level: u32,
+        level: Option<u32>,
     },
     /// Show the progress of encryption at rest, and when an old key may be removed
     ///
@@ -163,7 +164,7 @@ enum Command {
     /// Freeze the cluster, so that a standby can take over
     ///
     /// Afterwards the cluster serves only stale reads, backups and its standbys. It renews no
-    /// session, so promote a standby before the TTLs run out. This raises the cluster level to 5.
+    /// session, so promote a standby before the TTLs run out.
     #[command(after_help = "Example:
   holdfast cluster retire --cluster-id 7f3a9c0e5b1d4e62a8c4f0b2d6e8a1c3")]
     Retire(operating::RetireArgs),
@@ -178,7 +179,6 @@ enum Command {
     /// Raise the revision permanently, and with it all later fencing tokens
     ///
     /// Use it before locks move here from another cluster: give a revision above that cluster's.
-    /// This raises the cluster level to 5.
     #[command(after_help = "Example:
   holdfast cluster raise-revision 5000000")]
     RaiseRevision(operating::RaiseRevisionArgs),
@@ -314,6 +314,11 @@ fn show_status(
     output::line(&format!("term      {}", view.term))?;
     if let Some(levels) = levels {
         output::line(&format!("level     {}", levels.level))?;
+        if let Some(level) = levels.available_level() {
+            output::line(&format!(
+                "upgrade   every member supports level {level}; run `holdfast cluster raise-level` once you need no way back"
+            ))?;
+        }
     }
     access.iter().try_for_each(show_access)?;
     output::line(&format!("revision  {}\n", view.revision))?;
@@ -516,7 +521,18 @@ async fn transfer(cluster: &ClusterClient, to: Option<&str>, output: Format) -> 
     })
 }
 
-async fn raise_level(cluster: &ClusterClient, level: u32, output: Format) -> Result<(), Fatal> {
+/// Returns the highest level that any member supports. A raise to it names the members that still need an upgrade.
+async fn newest_level(cluster: &ClusterClient) -> Result<u32, Fatal> {
+    let view = cluster.client().cluster_level().await;
+    let view = view.map_err(|error| cluster.failed("get the levels of the members", &error))?.value;
+    Ok(view.members.iter().filter_map(|member| member.supported_level).fold(view.level, u32::max))
+}
+
+async fn raise_level(cluster: &ClusterClient, level: Option<u32>, output: Format) -> Result<(), Fatal> {
+    let level = match level {
+        Some(level) => level,
+        None => newest_level(cluster).await?,
+    };
     let what = format!("raise the cluster level to {level}");
     let raised = cluster.client().raise_cluster_level(level).await.map_err(|error| {
         let why = if let ClientError::Problem(problem) = &error

@@ -136,12 +136,7 @@ fn show(session: &SessionView) -> Result<(), Fatal> {
 /// The holder does not know of this, so it counts as a loss.
 async fn delete(target: &ClientTarget, id: &str, has_lock_delay: bool) -> Result<(), ClientError> {
     if has_lock_delay {
-        match target.client().delete_session_as_lost(id).await {
-            Err(error) if matches!(error.code(), Some(ErrorCode::InvalidField | ErrorCode::NotCaughtUp)) => {
-                output::warning("the session's lock delay is skipped, because it needs cluster level 5");
-            }
-            deleted => return deleted.map(drop),
-        }
+        return target.client().delete_session_as_lost(id).await.map(drop);
     }
     target.client().delete_session(id).await.map(drop)
 }

@@ -11,7 +11,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_core::domain::Command;
+use holdfast_core::domain::{Command, HistoryCommand};
+use holdfast_core::limits::CONVERT_ROWS_MAX;
 use holdfast_peer::{self as peer, PeerIdentity, PeerMetrics, PeerPool};
 use holdfast_raft::{
     self as raft, ClassifiedError, Handle, RaftCounters, RaftPeers, StartError, StartedRaft,
@@ -263,7 +264,7 @@ impl Node {
             },
             None => (ExitReason::ConsensusStopped, stopped),
         };
-        Fatal::new(exit, format!("node stopped on a fatal error: {reason}; no acknowledged write is lost"))
+        Fatal::new(exit, format!("node stopped on a fatal error: {reason}"))
     }
 
     /// Stops gracefully: becomes unready, transfers the leadership, rejects new requests, and lets those in flight finish.
@@ -512,7 +513,7 @@ fn start_member_tasks(service: &Arc<Service>, loops: &mut JoinSet<()>) {
     loops.spawn(Arc::clone(service).convert_history());
     loops.spawn(Arc::clone(service).drive_rollouts());
     loops.spawn(initialize_store(handle.clone(), Arc::clone(service)));
-    loops.spawn(Arc::clone(service).raise_level_for_policy());
+    loops.spawn(handle.clone().raise_level_after_upgrade(service.config.level_max));
     loops.spawn(Arc::clone(service).fetch_keys());
     loops.spawn(Arc::clone(service).compare_settings());
     loops.spawn(Arc::clone(service).advertise_etcd());
@@ -565,9 +566,14 @@ async fn initialize_store(handle: Handle, service: Arc<Service>) {
         let history_id = rand::random::<u64>() >> 11;
         service.consumers.founded_by(handle.status().leading);
         let command = Command::Found { cluster_id, history_id, settings: service.config.bootstrap.clone() };
-        if let Err(error) = handle.propose(command, None).await {
+        if let Err(error) = Box::pin(handle.found(command, service.config.level_max)).await {
             tracing::debug!(%error, "failed to initialize the store; retrying");
             tokio::time::sleep(Duration::from_millis(100)).await;
+        } else if handle.read(|view| view.is_conversion_due()) == Ok(true) {
+            // A new store has no history to convert. If this fails, `convert_history` finds that out later.
+            let _ = handle
+                .propose(Command::History(HistoryCommand::Convert { rows: CONVERT_ROWS_MAX }), None)
+                .await;
         }
     }
 }

@@ -140,7 +140,7 @@ impl<P: PeerService> PeerServer<P> {
         let handshaken = handshake.run_until_cancelled(self.handshake(&mut link, binding, proved)).await;
         handshake.cancel();
         let Some((hello, registration)) = handshaken.transpose()? else { return Ok(()) };
-        let Hello { from, to: _, channel, cluster_id: _, software } = hello;
+        let Hello { from, to: _, channel, cluster_id: _, ref software } = hello;
         tracing::debug!(peer = %from, channel = channel.name(), software, "peer connected");
         self.service.connected(from, remote);
         link.opened(self.metrics.channel(channel));
@@ -153,7 +153,7 @@ impl<P: PeerService> PeerServer<P> {
                 return received.map_err(|error| ConnectionError::Transfer { from, error });
             }
         };
-        let served = serve_calls(&*self.service, from, calls, link, stop).await;
+        let served = serve_calls(&*self.service, &hello, calls, link, stop).await;
         if channel == Channel::Control && !stop.is_cancelled() {
             // Unregister first, so that a new connection of the peer need not wait for the
             // callback.
@@ -338,7 +338,7 @@ fn log_panic(ended: Result<(), JoinError>) {
 /// is sent as it completes. Reading pauses while [`CALLS_IN_FLIGHT_MAX`] requests are running.
 async fn serve_calls<P: PeerService>(
     service: &P,
-    from: NodeId,
+    caller: &Hello,
     channel: CallChannel,
     link: FramedStream<PeerStream>,
     stop: &CancellationToken,
@@ -357,7 +357,7 @@ async fn serve_calls<P: PeerService>(
                     writer.flush().await?;
                 }
                 frame = reader.next(), if running.len() < CALLS_IN_FLIGHT_MAX => {
-                    let mut started = start(service, from, channel, frame?)?;
+                    let mut started = start(service, caller, channel, frame?)?;
                     match first_poll(&mut started).await {
                         Poll::Ready((id, response)) => {
                             writer.write(FrameType::Response, id, &[], &response).await?;
@@ -378,18 +378,18 @@ async fn serve_calls<P: PeerService>(
 /// A running request, which yields its id and its response.
 type RunningCall<'a> = Pin<Box<dyn Future<Output = (u64, Bytes)> + Send + 'a>>;
 
-fn start<P: PeerService>(
-    service: &P,
-    from: NodeId,
+fn start<'a, P: PeerService>(
+    service: &'a P,
+    caller: &'a Hello,
     channel: CallChannel,
     frame: Frame,
-) -> Result<RunningCall<'_>, FrameError> {
+) -> Result<RunningCall<'a>, FrameError> {
     let Frame { kind: frame_type, id, mut payload } = frame;
     if frame_type != FrameType::Request {
         return Err(FrameError::Unexpected { kind: frame_type.code() });
     }
     let kind = payload.try_get_u8().map_err(|_| FrameError::Malformed { what: "request frame" })?;
-    Ok(Box::pin(async move { (id, service.handle(from, channel, kind, payload).await) }))
+    Ok(Box::pin(async move { (id, service.handle(caller, channel, kind, payload).await) }))
 }
 
 /// Polls a request once before the next is read, so that handlers can preserve the order.

@@ -14,7 +14,7 @@ use crate::transfer::FileSpec;
 pub trait PeerService: Send + Sync + 'static {
     /// Accepts or rejects a new connection, before anything else is read from it. A node that waits
     /// to join a cluster accepts only its own id as `hello.to`, and persists the cluster id before
-    /// it returns. A removed node is rejected permanently.
+    /// it takes part in that cluster. A removed node is rejected permanently.
     fn admit(&self, hello: &Hello) -> impl Future<Output = Result<(), HandshakeRejection>> + Send;
 
     /// Reports that a peer completed the handshake on a connection from `remote`.
@@ -30,7 +30,7 @@ pub trait PeerService: Send + Sync + 'static {
     /// as a tokio channel, where the first poll fixes the position.
     fn handle(
         &self,
-        from: NodeId,
+        caller: &Hello,
         channel: CallChannel,
         kind: u8,
         payload: Bytes,

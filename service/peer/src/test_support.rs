@@ -128,7 +128,7 @@ impl PeerService for TestService {
 
     fn connected(&self, _from: NodeId, _remote: SocketAddr) {}
 
-    async fn handle(&self, _from: NodeId, _channel: CallChannel, kind: u8, payload: Bytes) -> Bytes {
+    async fn handle(&self, _caller: &Hello, _channel: CallChannel, kind: u8, payload: Bytes) -> Bytes {
         match kind {
             ECHO => {}
             WAIT => {

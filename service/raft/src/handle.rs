@@ -431,8 +431,7 @@ impl Handle {
         PROPOSAL_TERM.scope(term, work)
     }
 
-    /// Appends a command to the log, and waits until it is committed and applied on this node. First raises the cluster
-    /// level, if the command needs a higher one.
+    /// Appends a command to the log, and waits until it is committed and applied on this node.
     pub async fn propose(
         &self,
         command: Command,
@@ -444,13 +443,7 @@ impl Handle {
         }
         self.check_space_for(&command)?;
         let level = level_of(&command);
-        if level > Level::FIRST && self.cluster_level() < level {
-            match Box::pin(self.raise_level(level)).await {
-                // Only the outcome of the raise is unknown. The command itself was not proposed.
-                Err(ProposeError::Unknown { .. }) => return Err(ProposeError::NoQuorum),
-                raised => raised?,
-            }
-        }
+        self.require_level(level).await?;
         let priority = priority_of(&command);
         let permit = self.inner.in_flight.try_acquire().or_else(|full| match priority {
             ProposalPriority::High => self.inner.reserve.try_acquire(),

@@ -46,11 +46,8 @@ impl Handle {
         if command != OperatingCommand::Retire {
             return self.propose(Command::Operate(command), None).await;
         }
-        // The level can take a while, or fail, and no lease should pay for that.
-        match Box::pin(self.raise_level(Level::HOLDS)).await {
-            Err(ProposeError::Unknown { .. }) => return Err(ProposeError::NoQuorum),
-            raised => raised?,
-        }
+        // A refusal can take a while, and no lease should pay for that.
+        self.require_level(Level::HOLDS).await?;
         let (send, outcome) = tokio::sync::oneshot::channel();
         let handle = self.clone();
         tokio::spawn(async move {

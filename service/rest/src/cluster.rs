@@ -1,5 +1,6 @@
 //! The cluster: what it looks like, and the steps that change it.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use axum::extract::{Path, Request, State};
@@ -57,10 +58,21 @@ pub(crate) async fn bootstrap(State(app): State<Arc<App>>, request: Request) -> 
     Ok(respond::json(if is_new { StatusCode::CREATED } else { StatusCode::OK }, &view, revision))
 }
 
+/// Query parameters for adding a member.
+#[derive(serde::Deserialize, utoipa::IntoParams)]
+#[serde(deny_unknown_fields)]
+pub(super) struct AddQuery {
+    /// The node's current IP address, for when the name in `peer` may not resolve yet. It is not stored, and helps only
+    /// if the request goes to the leader.
+    #[param(value_type = Option<String>, example = "10.0.0.2")]
+    ip: Option<IpAddr>,
+}
+
 /// `POST /v1/cluster/members`: add a waiting node as a learner, or as an observer for good.
 pub(crate) async fn add(State(app): State<Arc<App>>, request: Request) -> Result<Response, ApiError> {
-    let (context, body) = Context::without_query(request)?;
+    let (context, body) = Context::split(request);
     let admin = app.service.cluster_admin(&context.caller).await?;
+    let AddQuery { ip } = read::query(&context)?;
     let (request, _) = request::json::<AddMemberRequest>(&context, body).await?;
     let AddMemberRequest { id, name, api, peer, gossip, role, expected_membership_log_id } = request;
     let suffrage = match role {
@@ -70,6 +82,9 @@ pub(crate) async fn add(State(app): State<Arc<App>>, request: Request) -> Result
     let id = node_id(id, "/id")?;
     for (pointer, address) in [("/api", &api), ("/peer", &peer), ("/gossip", &gossip)] {
         check_address(pointer, address)?;
+    }
+    if let Some(ip) = ip {
+        admin.note_ip(id, &peer, ip);
     }
     let member = Member { name: request::short_text("/name", name, 253)?, api, peer, gossip, suffrage };
     Ok(ok(&admin.change_member(id, MemberChange::Add(member), expected_membership_log_id).await?))

@@ -58,7 +58,7 @@ pub(super) struct HoldfastCluster {
 }
 
 impl HoldfastCluster {
-    /// Starts a cluster, and raises it to the highest cluster level of its build.
+    /// Starts a cluster at the highest cluster level of its build, to which a release before 0.4.0 must be raised.
     pub(super) async fn start(binary: &Binary, api: Api, shape: ClusterShape, is_aged: bool) -> Result<Self> {
         // With the default of a minute, a measurement would include either all of the retention's work or none.
         let args = Vec::from_iter(is_aged.then(|| "--compaction-period-ms=1000".to_owned()));

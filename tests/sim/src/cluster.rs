@@ -178,6 +178,9 @@ impl Cluster {
             4 * heartbeat_ms,
             8 * heartbeat_ms
         );
+        if host == 1 || self.settings.keeps_first_level {
+            text += &format!(" --max-cluster-level {}", self.settings.first_level);
+        }
         if self.settings.has(Feature::Etcd) {
             text += &format!(" --etcd-listen {ip}:2379");
         }

@@ -3,6 +3,7 @@
 use std::ops::Range;
 use std::time::Duration;
 
+use holdfast_core::domain::LEVEL;
 use rand::{random_bool, random_range};
 use strum::VariantArray;
 
@@ -108,6 +109,10 @@ pub struct Settings {
     /// The voters, and a host for observers and new members.
     pub hosts: usize,
     pub features: Vec<Feature>,
+    /// The level at which the cluster starts, as if an older release had created it.
+    pub first_level: u32,
+    /// Whether it also stays there. Otherwise any leader but the first raises it, or else the administrator does.
+    pub keeps_first_level: bool,
     /// The longest pause of a client between two operations, while the cluster is not quiet.
     pub pause_ms: u64,
     pub workers: usize,
@@ -134,7 +139,7 @@ impl Settings {
             // Its checkers compare TTLs with the clients' clock.
             Feature::History => drift == 0.0 && random_bool(0.3),
             _ if is_complete => true,
-            // They raise the cluster level at once, and the lower levels need seeds too.
+            // They need a high cluster level at once, and the lower levels need seeds too.
             Feature::Holds | Feature::Releases | Feature::Zookeeper => random_bool(0.25),
             // With the complete seeds, a third of all.
             Feature::Encryption => random_bool(0.24),
@@ -149,6 +154,12 @@ impl Settings {
             voters,
             hosts: voters + 1,
             features: Feature::VARIANTS.iter().copied().filter(is_chosen).collect(),
+            first_level: if is_plain || is_complete || random_bool(0.5) {
+                random_range(1..=4)
+            } else {
+                LEVEL.0
+            },
+            keeps_first_level: is_plain,
             pause_ms: pick(&[1_000, 2_000, 2_000, 5_000]),
             workers: pick(&[1, 1, 1, 2]),
             preemption: pick(&[0.0, 0.01, 0.05]),
@@ -174,7 +185,23 @@ impl Settings {
             settings.voters == voters && (focus != Focus::SlowJoin || joins_slowly(settings))
         };
         let settings = all.find(fits).expect("the sequence has no end");
-        Self { focus: Some(focus), is_complete: false, features: focus.features().to_vec(), ..settings }
+        let features = focus.features().to_vec();
+        Self {
+            focus: Some(focus),
+            is_complete: false,
+            features,
+            first_level: LEVEL.0,
+            keeps_first_level: false,
+            ..settings
+        }
+    }
+
+    /// Returns whether a workload cannot start at a low cluster level.
+    pub fn needs_newest_level(&self) -> bool {
+        use Feature::{Encryption, Etcd, Holds, Releases, Standby, Tenants, Zookeeper};
+        [Encryption, Etcd, Holds, Releases, Standby, Tenants, Zookeeper]
+            .into_iter()
+            .any(|feature| self.has(feature))
     }
 
     pub fn has(&self, feature: Feature) -> bool {

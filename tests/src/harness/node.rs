@@ -28,6 +28,8 @@ const DISK_RESERVE: [&str; 2] = ["--disk-reserve-bytes", "1048576"];
 /// The arguments that each node replaces by the addresses of its optional APIs.
 const OPTIONAL_ADDRESSES: [&str; 2] = ["{etcd}", "{zookeeper}"];
 
+const LEVEL_MAX_ENV: &str = "HOLDFAST_MAX_CLUSTER_LEVEL";
+
 /// Start options of a node, in addition to its name, directory and addresses.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NodeOptions {
@@ -49,6 +51,13 @@ impl NodeOptions {
     #[must_use]
     pub fn with_etcd(mut self) -> Self {
         self.args.extend(["--etcd-listen", OPTIONAL_ADDRESSES[0]].map(str::to_owned));
+        self
+    }
+
+    /// Keeps the cluster at a low level, as if an older release had created it. Such a release ignores the variable.
+    #[must_use]
+    pub fn with_level_max(mut self, level: u32) -> Self {
+        self.env.push((LEVEL_MAX_ENV.to_owned(), level.to_string()));
         self
     }
 
@@ -210,6 +219,11 @@ impl Node {
     /// Sets an environment variable. Takes effect at the next start.
     pub fn set_env(&mut self, name: &str, value: &str) {
         self.options.env.push((name.to_owned(), value.to_owned()));
+    }
+
+    /// Lifts the limit of [`NodeOptions::with_level_max`]. Takes effect at the next start.
+    pub fn lift_level_max(&mut self) {
+        self.options.env.retain(|(name, _)| name != LEVEL_MAX_ENV);
     }
 
     /// Picks new addresses after a first start found one in use. No other node may know the old ones. Does nothing on a

@@ -47,10 +47,16 @@ pub(super) async fn add(
         role,
         expected_membership_log_id: log_id.to_owned(),
     };
-    outcome(
-        if role == JoinRole::Observer { "add an observer" } else { "add a learner" },
-        leader(context)?.add_member(&request).await,
-    )
+    let ip =
+        pod_ip(context, slot)?.parse().map_err(|_| StepError::Stale("the pod has no valid IP address"))?;
+    let leader = leader(context)?;
+    // The leader must reach the node first, and DNS may have cached that a new pod's name does not exist.
+    let added = match leader.add_member_at(&request, ip).await {
+        // An older leader does not know the parameter.
+        Err(error) if error.code() == Some(ErrorCode::InvalidField) => leader.add_member(&request).await,
+        added => added,
+    };
+    outcome(if role == JoinRole::Observer { "add an observer" } else { "add a learner" }, added)
 }
 
 pub(super) async fn promote(
@@ -89,12 +95,14 @@ fn leader(context: StepContext<'_>) -> Result<Client, StepError> {
     client(context, slot.ok_or(StepError::Stale("the cluster no longer has a leader"))?)
 }
 
+fn pod_ip(context: StepContext<'_>, slot: Slot) -> Result<&str, StepError> {
+    let pod = context.observation.observed.slots.get(&slot).and_then(|seen| seen.pod.as_ref());
+    pod.and_then(|pod| pod.ip.as_deref()).ok_or(StepError::Stale("the pod no longer has an IP address"))
+}
+
 /// Returns a client of the member in a slot, with the timeout for changes.
 pub(super) fn client(context: StepContext<'_>, slot: Slot) -> Result<Client, StepError> {
-    let pod = context.observation.observed.slots.get(&slot).and_then(|seen| seen.pod.as_ref());
-    let address = pod
-        .and_then(|pod| pod.ip.as_deref())
-        .ok_or(StepError::Stale("the pod no longer has an IP address"))?;
+    let address = pod_ip(context, slot)?;
     Ok(context
         .observation
         .members

@@ -1,6 +1,6 @@
 //! Reads the cluster level, and the version and supported level of each member.
 //!
-//! The operator never raises the level. The supported levels show whether an image supports the secure modes, and
+//! The supported levels show whether an image supports the secure modes, and
 //! whether it is the first release.
 
 use std::collections::BTreeMap;

@@ -202,7 +202,7 @@ impl<'a> ClusterReconciler<'a> {
         }
         self.stalls.extend(stalls::pod(&self.desired, &observation.observed, self.now));
         let plan = self.with_security(plan(&self.desired, &observation.observed, self.now), security);
-        Box::pin(self.apply_retention(&observation, &plan)).await;
+        Box::pin(self.apply_settings(&observation, &levels, &plan)).await;
         let plan = self.with_apis(plan, &observation.observed, &levels);
         let plan = self.with_encryption(plan, &observation.observed, encryption.as_ref());
         Box::pin(self.write_status(&observation.observed, &levels, &plan)).await?;
@@ -235,16 +235,29 @@ impl<'a> ClusterReconciler<'a> {
         Plan { look_again: look_again.map_or(plan.look_again, |soon| soon.min(plan.look_again)), ..plan }
     }
 
-    /// It does not wait for the plan, because a shorter retention may be what frees a full disk.
-    async fn apply_retention(&mut self, observation: &Observation, plan: &Plan) {
+    /// Applies the fields of the spec that the cluster itself stores.
+    async fn apply_settings(&mut self, observation: &Observation, levels: &ClusterLevels, plan: &Plan) {
         let Observation { observed, .. } = observation;
         let is_own = observed.led().is_some_and(|leader| leader.cluster_id == observed.status.cluster_id);
         let may_change =
             is_own && !observed.is_retired() && !self.desired.is_paused && !self.desired.is_deleting;
-        if let Some(spec) = self.cluster.spec.retention.as_ref().filter(|_| may_change) {
-            let failure = retention::apply(spec, observation).await;
-            // During a rollout, the old image may be the cause.
-            self.stalls.extend(failure.filter(|_| plan.decision == Decision::Done));
+        let spec = &self.cluster.spec;
+        let level = spec
+            .level
+            .map(i32::unsigned_abs)
+            .filter(|wanted| levels.level.is_some_and(|level| level < *wanted));
+        if !may_change || (spec.retention.is_none() && level.is_none()) {
+            return;
+        }
+        let Some(leader) = leader_client(observation) else { return };
+        // During a rollout, the old image may be the cause of a failure, and the user may still want it back.
+        let is_done = plan.decision == Decision::Done;
+        // This does not wait for the plan, because a shorter retention may be what frees a full disk.
+        if let Some(retention) = &spec.retention {
+            self.stalls.extend(retention::apply(retention, &leader).await.filter(|_| is_done));
+        }
+        if let Some(level) = level.filter(|_| is_done) {
+            self.stalls.extend(super::level::raise(level, &leader).await);
         }
     }
 
@@ -364,6 +377,7 @@ impl<'a> ClusterReconciler<'a> {
         if pruned_at.is_none_or(|pruned_at| pruned_at.elapsed() > PRUNED_RETRY) {
             status::add_levels(&mut next, levels);
         }
+        super::level::report(&mut next, self.now);
         next.image.get_or_insert_with(|| inherited_image(&self.cluster, &self.context.image));
         if let Decision::Step(step) = &plan.decision {
             let cluster = &self.desired.identity.name;
@@ -563,6 +577,13 @@ const fn slot(step: &Step) -> Option<Slot> {
         | Step::Recover(_)
         | Step::Release => None,
     }
+}
+
+/// Returns a client of the leader, if there is one.
+fn leader_client(observation: &Observation) -> Option<holdfast_api::client::Client> {
+    let observed = &observation.observed;
+    let leader = observed.slots.get(&observed.slot_of(observed.led()?.node_id)?)?;
+    observation.members.client(leader.pod.as_ref()?.ip.as_deref()?).ok()
 }
 
 #[cfg(test)]

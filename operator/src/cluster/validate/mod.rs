@@ -79,6 +79,7 @@ pub fn validate(cluster: &HoldfastCluster, defaults: &ImageSpec) -> Result<Desir
         etcd,
         zookeeper,
         retention: _,
+        level: _,
         encryption,
         recovery,
         standby,

@@ -41,13 +41,14 @@ const VOLUMES: [&str; 6] = ["backup", "client-ca", "data", "keys", "kubernetes",
 /// The directories in which those volumes are mounted.
 const MOUNT_PATHS: [&str; 3] = ["/backup", "/etc/holdfast", "/var/lib/holdfast"];
 /// The `HOLDFAST_` variables that may be set, by the start of the rest of their names.
-const SETTINGS: [&str; 14] = [
+const SETTINGS: [&str; 15] = [
     "AUDIT_",
     "COMPACTION_",
     "ETCD_MAX_",
     "ZOOKEEPER_MAX_",
     "CONSOLE",
     "DISK_RESERVE_",
+    "MAX_CLUSTER_LEVEL",
     "FOUND_",
     "JWT_LIFETIME_HOURS",
     "KUBERNETES_API_URL",

@@ -1,5 +1,7 @@
 //! Calls on the cluster itself and on namespaces.
 
+use std::net::IpAddr;
+
 use reqwest::Method;
 
 use crate::{
@@ -61,6 +63,20 @@ impl Client {
         request: &AddMemberRequest,
     ) -> Result<Answer<MembershipView>, ClientError> {
         self.json(membership_call(Method::POST, path::CLUSTER_MEMBERS.to_owned()).with_json(request)).await
+    }
+
+    /// Like [`add_member`](Self::add_member), and tells the leader the node's IP address, because a new DNS name may
+    /// not resolve yet. The client's endpoint must be the leader.
+    ///
+    /// # Errors
+    /// `invalid-field` from a node before 0.4.0, or the errors of [`add_member`](Self::add_member).
+    pub async fn add_member_at(
+        &self,
+        request: &AddMemberRequest,
+        ip: IpAddr,
+    ) -> Result<Answer<MembershipView>, ClientError> {
+        let target = format!("{}?ip={ip}", path::CLUSTER_MEMBERS);
+        self.json(membership_call(Method::POST, target).with_json(request)).await
     }
 
     /// Promotes a learner to a voter.

@@ -17,8 +17,11 @@ pub struct Level(pub u32);
 /// The highest level that this build supports. It is released, and so frozen: a new command or a new result of apply needs the next one.
 pub const LEVEL: Level = Level::HOLDS;
 
+/// The highest level of the last release. A cluster reaches it by itself, because that keeps the way back to that release open.
+pub const RELEASED_LEVEL: Level = Level::HOLDS;
+
 impl Level {
-    /// The level of the first release, and of every new cluster.
+    /// The level of the first release.
     pub const FIRST: Self = Self(1);
     /// The level of access control (the policy, the owners of sessions, and quotas), and of batches, change notes and
     /// schemas.

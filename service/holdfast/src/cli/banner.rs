@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 
 use holdfast_api::path;
 use holdfast_cli::shell_word;
+use serde_json::json;
 
 use crate::cli::dev::SecureFiles;
 
@@ -49,6 +50,27 @@ pub(super) fn banner(cluster_id: &str, nodes: &[BannerNode], data: DataLocation<
     let notice = "Trusted network only: there is no access control, so any client has full access.\n\n\
                   Try it from another terminal. Each command prints the response body and status code.";
     format!("{}\n{notice}\n\n{}", overview(cluster_id, nodes, data), tour(&requests(nodes)))
+}
+
+/// Returns the addresses and files of a cluster as one line of JSON.
+pub(super) fn json(
+    cluster_id: &str,
+    nodes: &[BannerNode],
+    data_dir: &Path,
+    files: Option<&SecureFiles>,
+) -> String {
+    let endpoints: Vec<&str> = nodes.iter().map(|node| node.api.as_str()).collect();
+    let addresses = |BannerNode { name, api, ops, etcd, zookeeper, is_leader: _ }: &BannerNode| json!({ "name": name, "api": api, "ops": ops, "etcd": etcd, "zookeeper": zookeeper });
+    let text = |path: &Path| path.display().to_string();
+    let report = json!({
+        "endpoint": endpoints.join(","),
+        "cluster_id": cluster_id,
+        "nodes": Vec::from_iter(nodes.iter().map(addresses)),
+        "data_dir": text(data_dir),
+        "ca_file": files.map(|files| text(&files.ca())),
+        "admin_token_file": files.map(|files| text(&files.admin_token())),
+    });
+    report.to_string()
 }
 
 /// Returns the banner of a cluster that requires TLS and credentials.

@@ -340,7 +340,9 @@ fn command() -> clap::Command {
             globals.iter().filter(|arg| hidden(arg)).map(|arg| arg.clone().hide(true)).collect();
         change(command, name, &|subcommand| subcommand.args(&hidden))
     };
-    let command = LOCAL_COMMANDS.iter().fold(command, |command, name| hide(command, name, &|_| true));
+    let command = LOCAL_COMMANDS
+        .iter()
+        .fold(command, |command, name| hide(command, name, &|arg| !is_own_flag(name, arg)));
     CLUSTER_WIDE_COMMANDS
         .iter()
         .fold(command, |command, name| hide(command, name, &|arg| arg.get_id() == "namespace"))
@@ -378,12 +380,18 @@ fn invoked(matches: &ArgMatches) -> Option<(String, &ArgMatches)> {
     Some((name, given))
 }
 
+/// Returns whether a command that contacts no cluster has a flag of its own in place of this global one.
+fn is_own_flag(command: &str, global: &Arg) -> bool {
+    command == "dev" && global.get_id() == "output"
+}
+
 /// Exits with a usage error if a global flag is given to a command that contacts no cluster.
 fn reject_unused_globals(mut command: clap::Command, matches: &ArgMatches) {
     let Some((name, given)) = invoked(matches).filter(|(name, _)| LOCAL_COMMANDS.contains(&&**name)) else {
         return;
     };
-    let globals: Vec<Arg> = command.get_arguments().filter(|arg| arg.is_global_set()).cloned().collect();
+    let is_unused = |arg: &&Arg| arg.is_global_set() && !is_own_flag(&name, arg);
+    let globals: Vec<Arg> = command.get_arguments().filter(is_unused).cloned().collect();
     let unread = globals
         .iter()
         .find(|arg| given.value_source(arg.get_id().as_str()) == Some(ValueSource::CommandLine));

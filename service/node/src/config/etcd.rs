@@ -23,8 +23,8 @@ pub(crate) const WRITE_BYTES_DEFAULT: usize = 1_536 << 10;
 /// The flags of the etcd API.
 #[derive(Debug, Clone, Default, Args)]
 pub struct EtcdArgs {
-    /// Listen address of the etcd v3 API (gRPC and JSON gateway), by convention on port 2379.
-    /// It raises the cluster level, after which older versions cannot join [default: off]
+    /// Listen address of the etcd v3 API (gRPC and JSON gateway), by convention on port 2379
+    /// [default: off]
     #[arg(long, env = "HOLDFAST_ETCD_LISTEN", value_name = "HOST:PORT")]
     etcd_listen: Option<String>,
     /// URL of this node in etcd's member list, to which some clients connect [default: the

@@ -5,7 +5,7 @@ use std::num::NonZeroU64;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use holdfast_core::domain::Settings;
+use holdfast_core::domain::{Level, Settings};
 use holdfast_core::{Member, Suffrage};
 use holdfast_raft::RaftConfig;
 use holdfast_runtime::tls::{AccessMode, TlsFiles};
@@ -97,6 +97,8 @@ pub struct NodeConfig {
     pub raft: RaftConfig,
     /// The replicated settings that this node proposes if it bootstraps a cluster.
     pub bootstrap: Settings,
+    /// The highest cluster level that this node proposes without an administrator.
+    pub level_max: Level,
     /// Interval at which the leader checks whether compaction is due.
     pub compaction_period: Duration,
     /// Maximum number of concurrent watch streams.
@@ -186,6 +188,7 @@ impl NodeConfig {
             etcd,
             raft: args.raft.resolve(file.raft)?,
             bootstrap: bootstrap::resolve(args.bootstrap, file.bootstrap)?,
+            level_max: Level(args.max_cluster_level.or(file.max_cluster_level).unwrap_or(u32::MAX)),
             compaction_period: compaction_period(args.compaction_period_ms.or(file.compaction_period_ms))?,
             streams_max: args.streams_max.or(file.streams_max).unwrap_or(STREAMS_MAX_DEFAULT),
             snapshot_bytes_per_second: snapshot_rate(args.snapshot_mb_per_s.or(file.snapshot_mb_per_s))?,

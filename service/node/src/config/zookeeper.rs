@@ -13,16 +13,15 @@ use crate::config::{ConfigError, EtcdConfig};
 /// The flags of the ZooKeeper API.
 #[derive(Debug, Clone, Default, Args)]
 pub struct ZookeeperArgs {
-    /// Listen address of the ZooKeeper API, by convention on port 2181. It raises the cluster
-    /// level, after which older versions cannot join [default: off]
+    /// Listen address of the ZooKeeper API, by convention on port 2181 [default: off]
     #[arg(long, env = "HOLDFAST_ZOOKEEPER_LISTEN", value_name = "HOST:PORT")]
     zookeeper_listen: Option<String>,
     /// Namespace that holds the znodes and no other keys, the same on all nodes. It is created if
     /// necessary, and cannot be deleted afterwards [default: zookeeper]
     #[arg(long, env = "HOLDFAST_ZOOKEEPER_NAMESPACE", value_name = "NAME")]
     zookeeper_namespace: Option<String>,
-    /// Largest ZooKeeper request in bytes, like jute.maxbuffer (1024 to 16777216). One of over
-    /// 4 MB raises the cluster level [default: 1048575]
+    /// Largest ZooKeeper request in bytes, like jute.maxbuffer (1024 to 16777216)
+    /// [default: 1048575]
     #[arg(long, env = "HOLDFAST_ZOOKEEPER_MAX_REQUEST_BYTES", value_name = "BYTES")]
     zookeeper_max_request_bytes: Option<usize>,
     /// In a secure mode, accept tokens as ZooKeeper passwords without TLS, and all four-letter words

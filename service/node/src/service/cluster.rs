@@ -1,5 +1,6 @@
 //! Cluster administration: bootstrap, membership changes, leadership transfer, member rebuilds and the cluster level.
 
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,6 +9,7 @@ use holdfast_core::access::{Need, Requester};
 use holdfast_core::domain::Level;
 use holdfast_core::membership::StepRefusal;
 use holdfast_core::{Member, NodeId};
+use holdfast_peer::address_book::{AddressSource, port_of_name};
 use holdfast_raft::{LevelReport, MembershipError, RebuildError};
 use holdfast_storage::data_dir::OpenError;
 use serde::de::{DeserializeOwned, Error as _};
@@ -160,6 +162,13 @@ impl ClusterAdmin<'_> {
         let Revised { value: AsJson(value), revision } =
             self.on_leader(action, format!("members/{id}"), operation).await?;
         Ok(Revised { value, revision })
+    }
+
+    /// Makes this node look for another at an IP address, before it resolves the name in that node's peer address.
+    pub fn note_ip(self, id: NodeId, peer: &str, ip: IpAddr) {
+        if let Some(port) = port_of_name(peer) {
+            self.service.peers.note_address(id, AddressSource::Reported, SocketAddr::new(ip, port));
+        }
     }
 
     /// Changes the peer address at which this node alone dials a member. That needs no leader.

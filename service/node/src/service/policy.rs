@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
 
 use holdfast_core::access::{
     AccessChange, Actor, Denial, Kind, NamespaceUsage, Need, Policy, Principal, Record, Requester, Subject,
@@ -10,14 +9,10 @@ use holdfast_core::access::{
 };
 use holdfast_core::domain::{Command, Level, Rejection, ReplayKey, Success};
 use holdfast_core::{NamespaceName, Revision};
-use holdfast_raft::ProposeError;
 
 use crate::service::request::AccessRequest;
 use crate::service::write::Propose;
 use crate::service::{Caller, Result, Revised, Service, ServiceError};
-
-/// The pause after a failed attempt to raise the cluster level.
-const RAISE_PAUSE: Duration = Duration::from_secs(1);
 
 /// The operations of a caller that may administer the policy.
 #[derive(Clone, Copy)]
@@ -107,26 +102,6 @@ impl Service {
     /// Returns whether the cluster level allows policy records and session owners.
     pub(crate) fn is_policy_ready(&self) -> bool {
         self.raft.cluster_level() >= Level::ACCESS
-    }
-
-    /// In a secure mode, raises the cluster level for the policy once this node leads and all members support that level.
-    pub(crate) async fn raise_level_for_policy(self: Arc<Self>) {
-        let mut is_logged = false;
-        while self.config.access_mode.is_secure() && !self.is_policy_ready() {
-            self.wait_for_leadership(|status| status.leading.is_some()).await;
-            // The first entry of a new store sets its level.
-            if self.raft.wait_revision(1).await.is_ok() {
-                match self.raft.raise_level(Level::ACCESS).await {
-                    Ok(()) => return,
-                    Err(ProposeError::LevelUnsupported(why)) if !is_logged => {
-                        tracing::warn!(reason = %why, "the access policy is not available yet");
-                        is_logged = true;
-                    }
-                    Err(error) => tracing::debug!(%error, "failed to raise the cluster level; retrying"),
-                }
-            }
-            tokio::time::sleep(RAISE_PAUSE).await;
-        }
     }
 }
 

@@ -180,7 +180,7 @@ impl Service {
         }
 
         // In mode `permissive`, writes must work beside members that do not support the policy yet.
-        let has_level = self.is_policy_ready() || command.level() > Level::FIRST;
+        let has_level = self.is_policy_ready();
         let writes_keys = command.written_namespace().is_some()
             || matches!(&command, Command::Tree(tree) if tree.ops().next().is_some());
         if has_level && requester.actor == Actor::AdminToken && writes_keys {

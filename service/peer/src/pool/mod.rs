@@ -152,6 +152,11 @@ impl PeerPool {
         if own == cluster_id { Ok(()) } else { Err(own.clone()) }
     }
 
+    /// Returns the cluster id, once it is set.
+    pub fn cluster_id(&self) -> Option<&str> {
+        self.shared.cluster_id.get().map(String::as_str)
+    }
+
     /// Limits the combined rate of file transfers to all peers. Only the first call has an effect.
     pub fn limit_transfer_rate(&self, bytes_per_second: NonZeroU64) {
         self.shared.rate_limiter.get_or_init(|| RateLimiter::new(bytes_per_second));

@@ -122,9 +122,9 @@ impl Handle {
     }
 
     async fn change_key(&self, key: KeyFingerprint) -> Result<(), KeyChangeError> {
-        // The level must not rise for a change that cannot happen.
+        // Checked without the lock first, so that a blocked change does not hold up new members.
         self.check_members_for_key(key).await?;
-        self.raise_level(Level::HOLDS).await?;
+        self.require_level(Level::HOLDS).await.map_err(|why| KeyChangeError::Blocked(why.to_string()))?;
 
         let leader = self.status().leading.ok_or(ProposeError::NotLeading)?;
         let guard = self.exclude_new_members().await?;

@@ -87,11 +87,11 @@ impl LevelReport {
     }
 }
 
-/// The members that keep the cluster from a level.
+/// A level that the cluster does not have, and the members that keep it from that level.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub struct LevelUnsupported {
     pub needed: Level,
-    /// The members that support only lower levels, or did not respond. Not empty.
+    /// The members that support only lower levels, or did not respond. Empty if the level only has to be raised.
     pub lacking: Vec<LevelReport>,
 }
 
@@ -109,7 +109,15 @@ impl LevelUnsupported {
 
 impl fmt::Display for LevelUnsupported {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "every member must support cluster level {}, but", self.needed.0)?;
+        let needed = self.needed.0;
+        if self.lacking.is_empty() {
+            return write!(
+                f,
+                "this needs cluster level {needed}, which every member supports; an administrator can raise the level \
+                 with `holdfast cluster raise-level`"
+            );
+        }
+        write!(f, "every member must support cluster level {needed}, but")?;
         for (position, LevelReport { node, name, version, supported }) in self.lacking.iter().enumerate() {
             write!(f, "{} {name} ({node}) ", if position == 0 { "" } else { "," })?;
             match supported {
@@ -252,12 +260,20 @@ impl Handle {
     }
 
     async fn check_members(&self, level: Level) -> Result<(), ProposeError> {
+        Ok(LevelUnsupported::check(level, self.member_reports().await?)?)
+    }
+
+    /// Returns a new report for each member of Raft's own membership.
+    pub(super) async fn member_reports(&self) -> Result<Vec<LevelReport>, ProposeError> {
         let polled: BTreeMap<_, _> =
             self.level_reports().await.into_iter().map(|report| (report.node, report)).collect();
-        let report = |(node, member): (&NodeId, &Member)| {
-            polled.get(node).cloned().unwrap_or_else(|| LevelReport::silent(*node, member))
+        let own = self.status().node;
+        let report = |(node, member): (&NodeId, &Member)| match polled.get(node) {
+            Some(report) => report.clone(),
+            None if *node == own => LevelReport::of(own, member, Some(SOFTWARE), supported_level()),
+            None => LevelReport::silent(*node, member),
         };
-        Ok(LevelUnsupported::check(level, self.effective_members().await?.iter().map(report))?)
+        Ok(self.effective_members().await?.iter().map(report).collect())
     }
 
     /// Returns Raft's own membership. The status, by which members are polled, may lag behind it.

@@ -6,6 +6,7 @@
 pub(crate) mod addresses;
 pub(crate) mod connectivity;
 pub(crate) mod level;
+mod level_rules;
 pub(crate) mod locations;
 #[cfg(test)]
 mod membership_test;

@@ -7,9 +7,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use holdfast_core::NodeId;
 use holdfast_peer::address_book::AddressSource;
-use holdfast_peer::{CallChannel, FileSpec, HandshakeRejection, Hello, PeerPool, PeerService};
+use holdfast_peer::{CallChannel, Channel, FileSpec, HandshakeRejection, Hello, PeerPool, PeerService};
 use holdfast_runtime::seeded_bugs::{self, SeededBug};
-use holdfast_storage::data_dir::DataDir;
+use holdfast_storage::data_dir::{DataDir, OpenError};
 use holdfast_storage::snapshot_store::SnapshotStore;
 use openraft::async_runtime::watch::WatchReceiver;
 use tokio_util::sync::CancellationToken;
@@ -61,6 +61,29 @@ impl RaftPeers {
     #[must_use]
     pub fn with_forwarding(self, handler: ForwardHandler) -> Self {
         Self { forwarded: Some(handler), ..self }
+    }
+
+    /// Persists the cluster id before this node takes part in a cluster, so that its disk never serves another one.
+    async fn join_cluster(&self, cluster_id: &str) -> Result<(), HandshakeRejection> {
+        if self.pool.cluster_id() == Some(cluster_id) {
+            return Ok(());
+        }
+        let data = Arc::clone(&self.data);
+        let adopted = cluster_id.to_owned();
+        match tokio::task::spawn_blocking(move || data.join_cluster(&adopted)).await {
+            Ok(Ok(())) => {}
+            Ok(Err(OpenError::AnotherCluster { found, .. })) => {
+                return Err(HandshakeRejection::WrongCluster { actual: found });
+            }
+            Ok(Err(error)) => {
+                tracing::error!(%error, "failed to persist the cluster ID");
+                return Err(HandshakeRejection::NotAccepting);
+            }
+            Err(_) => return Err(HandshakeRejection::NotAccepting),
+        }
+        self.pool.join_cluster(cluster_id).map_err(|actual| HandshakeRejection::WrongCluster { actual })?;
+        tracing::info!(cluster_id, "joined cluster");
+        Ok(())
     }
 
     fn raft(&self) -> &HoldfastRaft {
@@ -243,24 +266,8 @@ impl PeerService for RaftPeers {
         if hello.cluster_id.is_empty() {
             return Err(HandshakeRejection::NotAccepting);
         }
-        // Persist the cluster id before responding to any message, so that this disk never serves another cluster.
-        let data = Arc::clone(&self.data);
-        let cluster_id = hello.cluster_id.clone();
-        let adopted = tokio::task::spawn_blocking(move || data.join_cluster(&cluster_id)).await;
-        match adopted {
-            Ok(Ok(())) => {
-                self.pool
-                    .join_cluster(&hello.cluster_id)
-                    .map_err(|actual| HandshakeRejection::WrongCluster { actual })?;
-                tracing::info!(cluster_id = hello.cluster_id, "joined cluster");
-                Ok(())
-            }
-            Ok(Err(error)) => {
-                tracing::error!(%error, "failed to persist the cluster ID");
-                Err(HandshakeRejection::NotAccepting)
-            }
-            Err(_) => Err(HandshakeRejection::NotAccepting),
-        }
+        // A leader may still reject this node after its first questions on the control channel.
+        if hello.channel == Channel::Control { Ok(()) } else { self.join_cluster(&hello.cluster_id).await }
     }
 
     fn connected(&self, from: NodeId, remote: SocketAddr) {
@@ -270,7 +277,12 @@ impl PeerService for RaftPeers {
         }
     }
 
-    async fn handle(&self, _from: NodeId, channel: CallChannel, kind: u8, payload: Bytes) -> Bytes {
+    async fn handle(&self, caller: &Hello, channel: CallChannel, kind: u8, payload: Bytes) -> Bytes {
+        if !matches!(kind, KIND_LEVEL | KIND_KEYS)
+            && let Err(rejection) = self.join_cluster(&caller.cluster_id).await
+        {
+            return encode_error(&rejection);
+        }
         match self.call(channel, kind, &payload).await {
             Ok(response) => response,
             Err(error) => encode_error(&error),

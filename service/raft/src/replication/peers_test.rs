@@ -8,7 +8,9 @@ use holdfast_core::domain::{
     Command, HistoryCommand, KeyFingerprint, Level, Precondition, Proposal, PutConfig, Settings, Trim,
 };
 use holdfast_core::{ConfigKey, LogTime, Member, NamespaceName, NodeId, Revision};
-use holdfast_peer::{CallChannel, FileSpec, PeerIdentity, PeerMetrics, PeerPool, PeerService as _};
+use holdfast_peer::{
+    CallChannel, Channel, FileSpec, Hello, PeerIdentity, PeerMetrics, PeerPool, PeerService as _,
+};
 use holdfast_storage::data_dir::{DataDir, ExpectedIdentity};
 use holdfast_storage::record::FailureKind;
 use holdfast_storage::space::{Fullness, Space};
@@ -58,6 +60,10 @@ async fn follower(dir: &TempDir) -> (RaftPeers, Handle) {
     (RaftPeers::new(started.handle.clone(), pool, data, started.snapshots), started.handle)
 }
 
+fn hello(from: NodeId) -> Hello {
+    Hello { from, to: from, channel: Channel::Control, cluster_id: "c".to_owned(), software: String::new() }
+}
+
 /// Sends an append request, and returns the response or the error message.
 async fn send_append(
     peers: &RaftPeers,
@@ -65,7 +71,7 @@ async fn send_append(
     request: AppendEntriesRequest,
 ) -> Result<AppendEntriesResponse, String> {
     let payload = codec::encode_append(&request).concat().into();
-    let response = peers.handle(request.vote.leader_id.node_id, channel, KIND_APPEND, payload).await;
+    let response = peers.handle(&hello(request.vote.leader_id.node_id), channel, KIND_APPEND, payload).await;
     decode_response(&response).map_err(|error| error.to_string())
 }
 
@@ -91,7 +97,7 @@ async fn a_leader_presumed_dead_regains_its_lease_with_its_next_heartbeat() {
     let [leader, rival] = [7, 8].map(|id| NodeId::new(id).unwrap());
     let grants_pre_vote = async || {
         let request = codec::encode(&[], &VoteRequest::new(Vote::new(4, rival), None));
-        let response = peers.handle(rival, CallChannel::Control, KIND_PRE_VOTE, request).await;
+        let response = peers.handle(&hello(rival), CallChannel::Control, KIND_PRE_VOTE, request).await;
         decode_response::<VoteResponse>(&response).unwrap().vote_granted
     };
     send_append(&peers, CallChannel::Append, heartbeat(3, None)).await.unwrap();
@@ -319,7 +325,7 @@ async fn send_rebuild_from(
     let files: Vec<_> =
         sent.files().iter().map(|file| FileSpec { name: file.name.clone(), bytes: file.size }).collect();
 
-    member.handle(from, CallChannel::Control, KIND_REBUILD, Bytes::new()).await;
+    member.handle(&hello(from), CallChannel::Control, KIND_REBUILD, Bytes::new()).await;
     let target = member.snapshot_begin(from, &header, &files, &CancellationToken::new()).await.unwrap();
     std::fs::create_dir_all(&target).unwrap();
     // An earlier transfer of the same snapshot may have left files.

@@ -25,6 +25,8 @@ const OLD: &str = "released";
 const NEW: &str = TAG;
 /// The level of a new cluster of the last release.
 const OLD_LEVEL: u64 = 1;
+/// The highest level of that release, to which the members of this build raise the cluster.
+const RELEASED_LEVEL: u64 = 5;
 
 /// The part of an installation that changes its version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -87,6 +89,7 @@ async fn upgrade(suite: &Suite) -> Result<()> {
         .await?;
     let mut operator_tag = OLD;
     let mut members_tag = OLD;
+    let mut level = OLD_LEVEL;
     for (grace_seconds, (component, tag)) in (601..).zip(CHANGES) {
         let title = format!("{component:?} to image {tag}");
         let changed = async {
@@ -99,6 +102,9 @@ async fn upgrade(suite: &Suite) -> Result<()> {
                 }
                 Component::Members => {
                     members_tag = tag;
+                    if tag == NEW {
+                        level = RELEASED_LEVEL;
+                    }
                     let pods = cluster.pods().await?;
                     cluster.edit(&json!({ "image": { "tag": tag } })).await?;
                     replacements(&cluster, &pods).await?;
@@ -111,7 +117,7 @@ async fn upgrade(suite: &Suite) -> Result<()> {
             for holder in &holders {
                 holder.still_holds(&cluster).await?;
             }
-            if operator_tag == NEW { status_shows_versions(&cluster).await } else { Ok(()) }
+            if operator_tag == NEW { status_shows_versions(&cluster, level).await } else { Ok(()) }
         };
         suite.stage(&title, changed).await?;
     }
@@ -135,12 +141,11 @@ fn all_run(pods: &[Pod], tag: &str) -> Result<()> {
     Ok(())
 }
 
-/// Waits until the resource's status has the version that each member reports for itself, and the levels. An upgrade alone must
-/// not raise the cluster level.
-async fn status_shows_versions(cluster: &KubeCluster) -> Result<()> {
+/// Waits until the resource's status has the version that each member reports for itself, and the levels.
+async fn status_shows_versions(cluster: &KubeCluster, level: u64) -> Result<()> {
     eventually("the status to show versions and levels", TIMEOUT, async || {
         let status = serde_json::to_value(cluster.read().await?.status)?;
-        ensure!(status["level"] == OLD_LEVEL, "{status}");
+        ensure!(status["level"] == level, "{status}");
         for slot in 0..3 {
             let name = names::pod(&cluster.name, u32::try_from(slot)?);
             let shown = &status["members"][slot];

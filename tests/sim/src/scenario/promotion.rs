@@ -139,7 +139,6 @@ async fn retire(cluster: &'static Cluster, old: &Client) {
         })
         .await
     };
-    // This also raises the level, which a hung disk would hold up.
     change(OperatingChange::EndQuietPeriod).await;
     if random_bool(0.3) {
         change(OperatingChange::Retire).await;

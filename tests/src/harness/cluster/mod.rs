@@ -247,14 +247,7 @@ impl Cluster {
         for index in 1..self.nodes.len() {
             self.add_voter(index).await?;
         }
-        self.wait_serving().await?;
-        // Most tests stay at a low cluster level, and so would never meet the layout of a higher one.
-        if let Ok(level) = std::env::var("HOLDFAST_TEST_LEVEL") {
-            let request = json!({ "level": level.parse::<u32>().context("HOLDFAST_TEST_LEVEL")? });
-            let (status, body) = self.post(0, "/v1/cluster/level", &request).await?;
-            anyhow::ensure!(status.is_success(), "raise the cluster level: {body:?}");
-        }
-        Ok(())
+        self.wait_serving().await
     }
 
     /// Adds a running, waiting node as a learner, waits until it has caught up, and promotes it.

@@ -1,8 +1,9 @@
 //! `holdfast dev`: a whole cluster in one process, to try things out.
 //!
-//! The nodes are the same as those of `serve`, on fixed ports, and the cluster is formed through the REST API
+//! The nodes are the same as those of `serve`, and the cluster is formed through the REST API
 //! like any other.
 
+mod ports;
 mod secure;
 
 use std::path::{Path, PathBuf};
@@ -13,22 +14,21 @@ use futures_util::future::{join_all, select_all};
 use holdfast_api::client::{Client, TlsOptions};
 use holdfast_api::cluster::{BootstrapRequest, ClusterView, Phase};
 use holdfast_cli::membership::{ClusterClient, JoinGoal};
-use holdfast_cli::output;
+use holdfast_cli::output::{self, Format};
 use holdfast_cli::signal::StopSignal;
+use holdfast_node::Node;
 use holdfast_node::config::{
     AccessArgs, BootstrapArgs, EtcdArgs, Hosts, LogFormat, NodeConfig, RaftArgs, ServeArgs, StandbyArgs,
     ZookeeperArgs,
 };
-use holdfast_node::{ListenError, Node};
 use holdfast_runtime::exit::{ExitReason, Fatal};
 
+use self::ports::NodePorts;
 use crate::cli::banner::{self, BannerNode, DataLocation};
 use crate::server::{self, Listeners};
 use crate::telemetry;
 pub(super) use secure::SecureFiles;
 
-/// The distance between the ports of consecutive nodes.
-const PORTS_PER_NODE: u16 = 10;
 /// The largest cluster, which bounds the directories to check.
 const NODES_MAX: u16 = 5;
 /// The disk reserve of each node. It is small because the nodes share one disk, and `dev` is not meant for
@@ -50,24 +50,34 @@ pub(super) struct DevArgs {
     #[arg(long, value_name = "PATH")]
     data_dir: Option<PathBuf>,
     /// API port of the first node. Its peer, gossip and health/metrics ports are the next
-    /// three; each further node's ports are 10 higher
-    #[arg(long, value_name = "PORT", default_value_t = 7700, value_parser = clap::value_parser!(u16).range(1..=65_492))]
+    /// three; each further node's ports are 10 higher. 0 picks free ports
+    #[arg(long, value_name = "PORT", default_value_t = 7700, value_parser = clap::value_parser!(u16).range(0..=65_492))]
     base_port: u16,
-    /// Also serve the etcd API: the first node on this port, and each further one 10 higher
+    /// Also serve the etcd API: the first node on this port, and each further one 10 higher. With 0,
+    /// the port follows the node's others
     /// [default port: 2379]
     #[arg(long, value_name = "PORT", num_args = 0..=1, default_missing_value = "2379",
-        value_parser = clap::value_parser!(u16).range(1..=65_495))]
+        value_parser = clap::value_parser!(u16).range(0..=65_495))]
     etcd: Option<u16>,
-    /// Also serve the ZooKeeper API: the first node on this port, and each further one 10 higher
+    /// Also serve the ZooKeeper API: the first node on this port, and each further one 10 higher. With 0,
+    /// the port follows the node's others
     /// [default port: 2181]
     #[arg(long, value_name = "PORT", num_args = 0..=1, default_missing_value = "2181",
-        value_parser = clap::value_parser!(u16).range(1..=65_495))]
+        value_parser = clap::value_parser!(u16).range(0..=65_495))]
     zookeeper: Option<u16>,
     /// Require TLS and credentials, as `serve --access enforced` does. Creates a CA, a
     /// certificate, a peer key and an admin token in the data directory, or reuses those from the
     /// last start
     #[arg(long)]
     secure: bool,
+    /// What to print once the cluster serves: table for people, or json for one line with the
+    /// `endpoint` for clients and the addresses of the `nodes`
+    #[arg(short, long, value_name = "FORMAT", value_enum, default_value_t = Format::Table, hide_possible_values = true)]
+    output: Format,
+    /// Also stop when standard input closes. A test that keeps a pipe to it open then leaves no
+    /// node behind, even if it is killed
+    #[arg(long)]
+    stop_with_stdin: bool,
     /// Log level: error, warn, info, debug or trace, or a filter such as warn,holdfast=debug
     #[arg(long, value_name = "LEVEL", default_value = "warn", value_parser = holdfast_api::log_level::parse)]
     log_level: String,
@@ -91,21 +101,32 @@ pub(super) async fn run(args: DevArgs) -> Result<(), Fatal> {
     let data_dir = DevDataDir::choose(args.data_dir.as_deref())?;
     let files = args.secure.then(|| SecureFiles::under(data_dir.path()));
     let files = files.as_ref();
-    let configs: Vec<NodeConfig> = (0..args.nodes)
-        .map(|index| node_config(&args, data_dir.path(), files, index))
-        .collect::<Result<_, _>>()?;
     telemetry::start(&args.log_level, LogFormat::Text);
     check_node_count(data_dir.path(), args.nodes)?;
-    let mut nodes = start_all(&configs, files).await?;
+    let (configs, listeners) =
+        ports::bind(&args, |index, ports| node_config(&args, data_dir.path(), files, index, ports))?;
+    let mut nodes = start_all(&configs, listeners, files).await?;
     let outcome = tokio::select! {
         () = stop.received() => Ok(()),
+        () = end_of_stdin(), if args.stop_with_stdin => Ok(()),
         fatal = any_failed(&nodes) => Err(fatal),
-        Err(fatal) = serve(&configs, &nodes, &data_dir, files) => Err(fatal),
+        Err(fatal) = serve(&configs, &nodes, &data_dir, files, args.output) => Err(fatal),
     };
     join_all(nodes.iter_mut().map(Node::end)).await;
     drop(nodes);
     data_dir.clean_up();
     outcome
+}
+
+/// Waits until standard input is closed. It has a thread of its own, because the runtime would wait for a blocked read at exit.
+async fn end_of_stdin() {
+    let (reading, ended) = tokio::sync::oneshot::channel::<()>();
+    std::thread::spawn(move || {
+        // An input that cannot be read has ended too.
+        let _ = std::io::copy(&mut std::io::stdin(), &mut std::io::sink());
+        drop(reading);
+    });
+    let _ = ended.await;
 }
 
 /// The directory that contains the nodes' data directories.
@@ -165,10 +186,11 @@ fn node_config(
     data_dir: &Path,
     files: Option<&SecureFiles>,
     index: u16,
+    ports: NodePorts,
 ) -> Result<NodeConfig, Fatal> {
     let name = node_name(index);
-    let first = args.base_port + PORTS_PER_NODE * index;
-    let address = |offset: u16| Some(format!("127.0.0.1:{}", first + offset));
+    let on_loopback = |port: u16| format!("127.0.0.1:{port}");
+    let address = |offset: u16| Some(on_loopback(ports.api + offset));
     // Standard output is for the banner.
     let audit_file = files.map(|files| files.path(&format!("audit-{name}.log")));
     let flags = ServeArgs {
@@ -193,14 +215,11 @@ fn node_config(
         streams_max: None,
         snapshot_mb_per_s: None,
         disk_reserve_bytes: Some(DISK_RESERVE_BYTES),
+        max_cluster_level: None,
         tls: files.map(SecureFiles::flags).unwrap_or_default(),
         access: AccessArgs { audit_file, ..AccessArgs::default() },
-        zookeeper: ZookeeperArgs::listening_on(
-            args.zookeeper.map(|port| format!("127.0.0.1:{}", port + PORTS_PER_NODE * index)),
-        ),
-        etcd: EtcdArgs::listening_on(
-            args.etcd.map(|port| format!("127.0.0.1:{}", port + PORTS_PER_NODE * index)),
-        ),
+        zookeeper: ZookeeperArgs::listening_on(ports.zookeeper.map(on_loopback)),
+        etcd: EtcdArgs::listening_on(ports.etcd.map(on_loopback)),
         standby: StandbyArgs::default(),
         raft: RaftArgs::default(),
         bootstrap: BootstrapArgs::default(),
@@ -226,11 +245,11 @@ fn check_node_count(data_dir: &Path, nodes: u16) -> Result<(), Fatal> {
 }
 
 /// Starts all nodes or none.
-async fn start_all(configs: &[NodeConfig], files: Option<&SecureFiles>) -> Result<Vec<Node>, Fatal> {
-    let mut listeners = Vec::with_capacity(configs.len());
-    for config in configs {
-        listeners.push(Listeners::bind(config).map_err(|error| port_taken(config, &error))?);
-    }
+async fn start_all(
+    configs: &[NodeConfig],
+    listeners: Vec<Listeners>,
+    files: Option<&SecureFiles>,
+) -> Result<Vec<Node>, Fatal> {
     files.map(SecureFiles::prepare).transpose()?;
     let mut nodes = Vec::with_capacity(configs.len());
     for (config, listeners) in configs.iter().zip(listeners) {
@@ -247,25 +266,6 @@ async fn start_all(configs: &[NodeConfig], files: Option<&SecureFiles>) -> Resul
     Ok(nodes)
 }
 
-fn port_taken(config: &NodeConfig, error: &ListenError) -> Fatal {
-    let ListenError { field, address, source } = error;
-    let port = address.port();
-    let flag =
-        field.strip_suffix("-listen").map_or_else(|| "--base-port".to_owned(), |api| format!("--{api}=PORT"));
-    let advice = if source.kind() == std::io::ErrorKind::AddrInUse {
-        format!("stop the process that uses it (see `ss -ltunp 'sport = :{port}'`) or set {flag}")
-    } else {
-        format!("choose other ports with {flag}")
-    };
-    Fatal::new(
-        ExitReason::AddressInUse,
-        format!(
-            "cannot listen on port {port} for node {}: {source}; {advice}; no data was written",
-            config.name
-        ),
-    )
-}
-
 async fn any_failed(nodes: &[Node]) -> Fatal {
     select_all(nodes.iter().map(|node| Box::pin(node.failed()))).await.0
 }
@@ -276,6 +276,7 @@ async fn serve(
     nodes: &[Node],
     data_dir: &DevDataDir,
     files: Option<&SecureFiles>,
+    format: Format,
 ) -> Result<std::convert::Infallible, Fatal> {
     form(configs, data_dir.path(), files).await?;
     let view = wait_serving(configs, nodes, files).await?;
@@ -292,9 +293,13 @@ async fn serve(
         })
         .collect();
     let cluster_id = view.cluster_id.as_deref().unwrap_or("none");
-    let banner = match files {
-        None => banner::banner(cluster_id, &banner_nodes, data_dir.data()),
-        Some(files) => banner::secure_banner(cluster_id, &banner_nodes, data_dir.data(), files),
+    let banner = match (format, files) {
+        // JSON is YAML too.
+        (Format::Json | Format::Yaml, _) => banner::json(cluster_id, &banner_nodes, data_dir.path(), files),
+        (Format::Table, None) => banner::banner(cluster_id, &banner_nodes, data_dir.data()),
+        (Format::Table, Some(files)) => {
+            banner::secure_banner(cluster_id, &banner_nodes, data_dir.data(), files)
+        }
     };
     // The cluster serves whether or not the banner is read. A blocked standard output must not keep this task
     // from handling a signal or a failed node.

@@ -111,7 +111,7 @@ async fn nothing_changes_while_members_differ_or_one_is_down_and_a_new_member_ne
     let view = wait_state(&cluster, 2, EncryptionState::Unreachable).await?;
     ensure!(view.key.is_none() && view.keys_in_use.is_empty(), "{view:?}");
     restart_with(&mut cluster, 1, Vec::new()).await?;
-    ensure!(client(&cluster)?.cluster_level().await?.value.level == 1);
+    ensure!(client(&cluster)?.cluster_encryption().await?.value.key.is_none());
 
     for node in [1, 2] {
         restart_with(&mut cluster, node, vec![file.flag()]).await?;
@@ -210,7 +210,7 @@ async fn the_last_release_refuses_encrypted_data_but_not_that_of_a_member_that_o
         std::env::var_os("HOLDFAST_RELEASE_DIR").map(|dir| std::path::Path::new(&dir).join("debug/holdfast"));
     let release = release.map(Binary::at).transpose()?;
     let file = KeyFile::with(&[1])?;
-    let mut cluster = Cluster::start_with(2, &NodeOptions::default()).await?;
+    let mut cluster = Cluster::start_with(2, &NodeOptions::default().with_level_max(4)).await?;
     restart_with(&mut cluster, 0, vec![file.flag()]).await?;
     put(&client(&cluster)?, "password", "secret").await?;
     release.iter().for_each(|release| cluster.node_mut(0).set_binary(release));
@@ -222,8 +222,9 @@ async fn the_last_release_refuses_encrypted_data_but_not_that_of_a_member_that_o
 
     cluster.node_mut(0).set_binary(&Binary::locate()?);
     restart_with(&mut cluster, 0, vec![file.flag()]).await?;
+    ensure!(second.cluster_encryption().await?.value.key.is_none(), "a key has raised the level");
+    second.raise_cluster_level(5).await?;
     wait_complete(&cluster, 1).await?;
-    ensure!(second.cluster_level().await?.value.level == 5);
     if let Some(release) = &release {
         cluster.node_mut(0).set_binary(release);
         fails_to_start(&mut cluster, 0, Vec::new(), 13).await?;

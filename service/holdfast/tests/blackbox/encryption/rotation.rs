@@ -68,7 +68,7 @@ async fn a_cluster_under_load_turns_it_on_and_rotates_through_an_erase_and_chang
 
     let changes = async {
         for node in 0..3 {
-            ensure!(client.cluster_level().await?.value.level == 1);
+            ensure!(client.cluster_encryption().await?.value.key.is_none());
             restart_with(&mut cluster, node, vec![file.flag()]).await?;
         }
         wait_complete(&cluster, 1).await?;

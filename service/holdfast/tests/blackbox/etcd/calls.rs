@@ -339,9 +339,12 @@ async fn the_newest_revision_can_be_watched_after_retention_has_dropped_everythi
 
 #[tokio::test]
 async fn the_api_starts_once_every_member_supports_it_and_its_namespace_exists() -> Result<()> {
-    let mut cluster = holdfast_tests::harness::Cluster::start(3).await?;
+    let mut cluster =
+        holdfast_tests::harness::Cluster::start_with(3, &NodeOptions::default().with_level_max(1)).await?;
     // A member that does not respond counts as one of the first release.
     cluster.node_mut(2).kill()?;
+    (0..3).for_each(|index| cluster.node_mut(index).lift_level_max());
+    cluster.node_mut(1).restart()?;
     let args = vec!["--etcd-namespace".to_owned(), "apps".to_owned()];
     cluster.node_mut(0).set_args(NodeOptions { args, env: Vec::new() }.with_etcd().args);
     cluster.node_mut(0).restart()?;

@@ -93,15 +93,10 @@ async fn a_key_that_is_not_a_path_is_still_a_mistake_unless_it_exists_or_is_aske
         let message = shell.refusal(2, args)?;
         ensure!(message.contains(explanation), "{args:?}: {message}");
     }
-    let level = async || Ok::<_, anyhow::Error>(cluster.metric(0, "holdfast_cluster_level").await?);
     let write =
         |query: &str| send(cluster.http().put(format!("{api}/v1/namespaces/default/config/%2Fa{query}")));
-    ensure!(
-        write("").await?.status == 400
-            && write("?any_key=false").await?.status == 400
-            && level().await? == 1.0
-    );
-    ensure!(write("?any_key=true").await?.status == 201 && level().await? == 3.0);
+    ensure!(write("").await?.status == 400 && write("?any_key=false").await?.status == 400);
+    ensure!(write("?any_key=true").await?.status == 201);
     Ok(())
 }
 

@@ -2,6 +2,7 @@
 
 mod combined;
 mod late;
+mod waits;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -311,7 +312,7 @@ async fn keepalive_after_early_grant(cluster: &mut Cluster) -> Result<()> {
 #[tokio::test]
 async fn locks_and_plain_writes_do_not_wait_for_writes_that_the_leader_holds_back() -> Result<()> {
     const ROUNDS: usize = 12;
-    let mut cluster = Cluster::start(3).await?;
+    let mut cluster = Cluster::start_with(3, &NodeOptions::default().with_level_max(1)).await?;
     let leader = cluster.wait_leader().await?;
     let follower = NodeApi::of(&cluster, (leader + 1) % 3);
     // A message needs a higher cluster level, so the leader waits for this member and then rejects the write.

@@ -1,6 +1,7 @@
 //! `holdfast dev` as a user runs it: `sh` executes the printed commands, and Ctrl-C stops the process.
 
 use std::fs::File;
+use std::io::{BufRead as _, BufReader};
 use std::net::{Ipv4Addr, TcpListener};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -335,5 +336,32 @@ async fn the_api_and_the_ops_port_serve_only_local_host_names() -> Result<()> {
             exchange((Ipv4Addr::LOCALHOST, port).into(), &request.bytes()).await?.expect(status);
         }
     }
+    Ok(())
+}
+
+#[tokio::test]
+async fn it_picks_free_ports_reports_them_and_stops_with_its_input() -> Result<()> {
+    let scratch = Scratch::new()?;
+    let mut command = dev_command(0, &["--nodes=1", "--etcd=0", "--output=json", "--stop-with-stdin"])?;
+    command.env("TMPDIR", scratch.path()).stdin(Stdio::piped()).stdout(Stdio::piped());
+    // Both run at once, so their ports must differ.
+    let mut children = [command.spawn()?, command.spawn()?];
+    for child in &mut children {
+        let mut line = String::new();
+        BufReader::new(child.stdout.as_mut().context("the output is piped")?).read_line(&mut line)?;
+        let report: Value = serde_json::from_str(&line)?;
+        let address = |url: &Value| {
+            url.as_str().and_then(|url| url.strip_prefix("http://")?.parse().ok()).context("an address")
+        };
+        let claim = raw_request("PUT", "/v1/namespaces/default/locks/a/claims/a")
+            .json(&serde_json::json!({ "ttl_ms": 60_000 }));
+        exchange(address(&report["endpoint"])?, &claim.bytes()).await?.expect(201);
+        std::net::TcpStream::connect::<std::net::SocketAddr>(address(&report["nodes"][0]["etcd"])?)?;
+    }
+    for child in &mut children {
+        // This closes its input first.
+        ensure!(child.wait()?.success());
+    }
+    ensure!(std::fs::read_dir(scratch.path())?.next().is_none(), "data was left behind");
     Ok(())
 }

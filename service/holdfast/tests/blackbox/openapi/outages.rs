@@ -46,14 +46,13 @@ async fn check_unknown_outcome_and_no_leader(is_selected: fn(&ApiOperation) -> b
     };
     // A follower forwards to a paused leader only until its election timeout, so all requests must arrive within that.
     let args = ["--raft-election-ms-min=2000", "--raft-election-ms-max=2100"].map(str::to_owned).to_vec();
-    let mut cluster = Cluster::start_with(3, &NodeOptions { args, env: vec![] })
+    let mut cluster = Cluster::start_with(3, &NodeOptions { args, env: vec![] }.with_level_max(1))
         .await
         .unwrap_or_else(|error| panic!("{error:#}"));
     let leader = cluster.wait_leader().await.unwrap_or_else(|error| panic!("{error:#}"));
     let asked = (leader + 1) % 3;
     let other = (leader + 2) % 3;
     cluster.node_mut(other).kill().unwrap_or_else(|error| panic!("{error:#}"));
-    // The cluster level cannot be raised while a member is down.
     let mut needing_level = routes_with_error("not-caught-up");
     needing_level.retain(|route| route.path.starts_with("/v1/namespaces/"));
     all_rejected(api(&cluster, asked), needing_level, 409, "not-caught-up").await;

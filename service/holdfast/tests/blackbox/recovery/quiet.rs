@@ -69,11 +69,12 @@ async fn the_automatic_period_is_the_longest_lease_and_an_administrator_can_end_
 
 #[tokio::test]
 async fn a_restore_without_the_flag_warns_and_keeps_its_behavior() -> Result<()> {
-    let old = Cluster::start(1).await?;
+    let options = NodeOptions::default().with_level_max(1);
+    let old = Cluster::start_with(1, &options).await?;
     let _held = client(&old)?.lock(NAMESPACE, "job").acquire().await?;
     let scratch = Scratch::new()?;
     let file = back_up(&old, &scratch).await?;
-    let successor = Successor::new(NodeOptions::default())?;
+    let successor = Successor::new(options)?;
     let shell = Shell::without_endpoint()?;
     let data_dir = successor.data_dir();
     let restore = ["restore", &file, "--data-dir", &data_dir];

@@ -106,7 +106,6 @@ async fn a_node_that_lags_behind_a_retirement_does_not_prevent_its_end() -> Resu
     let id = cluster_id(&all).await?;
     let leader = cluster.wait_leader().await?;
     let at_leader = Shell::at(&[cluster.nodes()[leader].api_url()])?;
-    run(&at_leader, &["cluster", "raise-level", "5"]).await?;
     let lagging = (leader + 1) % 3;
     drop(relays.peers.remove(lagging));
     run(&at_leader, &["cluster", "retire", "--cluster-id", &id]).await?;

@@ -72,7 +72,8 @@ impl Written {
 async fn every_version_reads_the_same_during_and_after_a_conversion_with_kills() -> Result<()> {
     let versions = versions()?;
     // Snapshots flush the state, so that a restart finds it partly converted.
-    let options = NodeOptions { args: vec!["--raft-snapshot-entries=1000".to_owned()], env: Vec::new() };
+    let options = NodeOptions { args: vec!["--raft-snapshot-entries=1000".to_owned()], env: Vec::new() }
+        .with_level_max(4);
     let mut cluster = Cluster::start_binary(&versions[0], 3, &options).await?;
     let result = Box::pin(convert(&mut cluster, &versions[1])).await;
     result.map_err(|error| cluster.explain(error))
@@ -82,7 +83,8 @@ async fn every_version_reads_the_same_during_and_after_a_conversion_with_kills()
 #[ignore = "needs root: make test-all"]
 async fn a_conversion_waits_for_a_member_that_is_full_or_down_and_says_so() -> Result<()> {
     let mut cluster =
-        Cluster::start_on_disks(&Binary::locate()?, 3, &NodeOptions::default(), 512 << 20).await?;
+        Cluster::start_on_disks(&Binary::locate()?, 3, &NodeOptions::default().with_level_max(4), 512 << 20)
+            .await?;
     let result = wait_for_member(&mut cluster).await;
     result.map_err(|error| cluster.explain(error))
 }

@@ -20,8 +20,7 @@ mod status;
 use holdfast_api::releases as api;
 use holdfast_core::access::Actor;
 use holdfast_core::domain::{
-    Author, Command, HistoryCommand, Level, Release, ReleaseAction, ReleaseCommand, ReplayKey, RolloutAction,
-    Success,
+    Author, Command, HistoryCommand, Level, Release, ReleaseAction, ReleaseCommand, ReplayKey, Success,
 };
 use holdfast_core::{LogTime, NamespaceName};
 
@@ -34,7 +33,7 @@ pub use self::queries::{GetRelease, ListReleases};
 pub use self::status::GetReleaseStatus;
 use super::request::AccessRequest;
 use super::write::Propose;
-use super::{Caller, ClusterRefusal, Result, Revised, Service, ServiceError};
+use super::{Caller, Result, Revised, Service, ServiceError};
 
 /// The prefix that releases and consumers belong to.
 type PrefixId = (NamespaceName, String);
@@ -63,22 +62,16 @@ impl Service {
         let audited = self.authorize(caller, AccessRequest::Write(&plain.command)).await?;
 
         let written = async {
-            // Only a start needs level 5, for its cohort. While a member lacks the level, it does without.
+            // The plain command has no deadline, so a request with one must fail below level 5.
             if let Some(action) = command.action.rollout().cloned()
-                && (self.raft.cluster_level() >= Level::HOLDS
-                    || matches!(action, RolloutAction::Start { .. }))
+                && (self.raft.cluster_level() >= Level::HOLDS || deadline_ms.is_some())
             {
                 let author = subject.map(|subject| Author {
                     subject,
                     name: caller.authenticated.name.as_deref().map(str::to_owned),
                 });
                 command.action = ReleaseAction::Recorded { action, author, deadline_ms };
-                match self.write_on_leader(caller, &proposal(command)).await {
-                    // Nothing was changed, so the plain command may follow. It has no deadline, so a request with one must fail.
-                    Err(ServiceError::Cluster(ClusterRefusal::MembersLackLevel, _))
-                        if deadline_ms.is_none() => {}
-                    result => return result,
-                }
+                return self.write_on_leader(caller, &proposal(command)).await;
             }
             self.write_on_leader(caller, &plain).await
         };

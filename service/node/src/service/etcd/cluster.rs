@@ -7,7 +7,6 @@ use std::time::Duration;
 use holdfast_core::agreement::Standing;
 use holdfast_core::domain::{Command, ConfigItem, EtcdCommand, HistoryCommand, Level, Retention};
 use holdfast_core::{NamespaceName, NodeId, Revision};
-use holdfast_raft::LevelReport;
 
 use crate::service::request::AccessRequest;
 use crate::service::write::Propose;
@@ -113,7 +112,7 @@ impl Service {
         }))
     }
 
-    /// Records this node's URL, which raises the cluster level, or deletes the record of a node that no longer has one.
+    /// Records this node's URL, or deletes the record of a node that no longer has one.
     pub(crate) async fn advertise_etcd(self: Arc<Self>) {
         let node = self.node_id;
         let url = self.config.etcd.as_ref().map(|etcd| etcd.url.clone());
@@ -144,16 +143,20 @@ impl Service {
         }
     }
 
-    /// Makes compactions free old versions, if the cluster is new. One with older members keeps their behavior.
+    /// Makes compactions free old versions, if the cluster is new. One at level 3 cannot do that.
     pub(in crate::service) async fn adopt_etcd_defaults(&self) -> Result<()> {
         let is_new = || self.raft.read(|view| view.is_new_to_etcd());
-        if is_new()? {
-            // This node may lag. Unlike a read, this also tells a leader that is too old.
-            self.reach(self.propose_own(&Propose::new(Command::Tick, None)).await?.revision).await?;
+        if !is_new()? {
+            return Ok(());
         }
-        let is_older = |report: &LevelReport| report.supported.is_some_and(|level| level < Level::HISTORY);
-        // A client may set the retention while the members report.
-        if !is_new()? || self.raft.level_reports().await.iter().any(is_older) || !is_new()? {
+        // This node may lag. Unlike a read, this also tells a leader that is too old.
+        self.reach(self.propose_own(&Propose::new(Command::Tick, None)).await?.revision).await?;
+        // Until the cluster has a level for the API, it is not known which one it will get.
+        self.raft
+            .require_level(Level::ETCD)
+            .await
+            .map_err(|why| ServiceError::of_proposal(why.into(), false))?;
+        if self.raft.cluster_level() < Level::HISTORY || !is_new()? {
             return Ok(());
         }
         let retention = Some(Retention { etcd_compact_frees: Some(true), ..Retention::default() });

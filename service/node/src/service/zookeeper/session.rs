@@ -128,7 +128,7 @@ impl TreeSession {
         self.digests.iter().cloned().chain(certificate).collect()
     }
 
-    /// Certificates and tokens raise the cluster level to 5, so below it they are sent only for an ACL that is to name them.
+    /// Certificates and tokens need cluster level 5, so below it they are sent only for an ACL that is to name them.
     fn identities_for(&self, requests: &[Vec<ZnodeOp>]) -> Vec<Identity> {
         let names_token = |Acl { identity, .. }: &Acl| {
             let mut tokens = self.digests.iter().filter(|own| own.scheme == Identity::TOKEN);

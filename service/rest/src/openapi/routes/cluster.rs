@@ -13,7 +13,7 @@ use holdfast_api::query::SnapshotQuery;
 use holdfast_api::{ErrorCode, header};
 
 use super::{golden, sent};
-use crate::cluster::RemoveQuery;
+use crate::cluster::{AddQuery, RemoveQuery};
 use crate::openapi::MEMBERSHIP_EXAMPLE;
 use crate::openapi::route::Route;
 
@@ -99,6 +99,7 @@ pub(super) fn routes() -> Vec<Route> {
                     "The new member replicates the log. Once it has caught up, promote it to make it a \
                      voter. A member added as an `observer` serves reads and watches but never votes.",
                 )
+                .queries::<AddQuery>(&[])
                 .takes::<AddMemberRequest>(sent(&add)),
         ),
         step(
@@ -169,8 +170,7 @@ pub(super) fn routes() -> Vec<Route> {
         Route::post("/v1/cluster/state", "changeOperatingState", "Retire or resume the cluster, or end its quiet period")
             .about(
                 "A retired cluster serves only stale reads, backups and its standbys; all else fails with `no-leader`. \
-                 Resume it only if no standby was promoted. The request raises the cluster level to 5, and fails with \
-                 `not-caught-up` unless every member supports that.",
+                 Resume it only if no standby was promoted.",
             )
             .administers()
             .takes::<OperatingRequest>(sent(&OperatingRequest::new(CLUSTER_ID_EXAMPLE.to_owned(), OperatingChange::EndQuietPeriod)))
@@ -180,7 +180,7 @@ pub(super) fn routes() -> Vec<Route> {
         Route::post("/v1/cluster/revision", "raiseRevision", "Raise the revision, and all later fencing tokens")
             .about(
                 "Use it before locks move here from a cluster with higher fencing tokens. It cannot be undone, and \
-                 a revision that is higher already stays. The request raises the cluster level to 5.",
+                 a revision that is higher already stays.",
             )
             .administers()
             .takes::<RaiseRevisionRequest>(sent(&RaiseRevisionRequest::new(CLUSTER_ID_EXAMPLE.to_owned(), 1_000_000)))

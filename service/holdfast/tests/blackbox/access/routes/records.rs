@@ -3,7 +3,7 @@
 use anyhow::{Context as _, Result, ensure};
 use futures_util::future::try_join_all;
 use holdfast_tests::harness::openapi::{ApiOperation, SampleRequest, document};
-use holdfast_tests::harness::{AccessMode, Cluster, NodeOptions};
+use holdfast_tests::harness::{AccessMode, Binary, Cluster, NodeOptions, Security};
 use reqwest::Method;
 use serde_json::{Value, json};
 
@@ -179,8 +179,10 @@ async fn bad_input_names_its_field_and_changes_nothing() -> Result<()> {
 #[tokio::test]
 #[ignore = "slow: make test-all"]
 async fn the_routes_report_why_the_cluster_cannot_serve_them() -> Result<()> {
-    // The cluster level cannot be raised while a member is down.
-    let mut cluster = Cluster::start_secure(3, AccessMode::Open).await?;
+    let options = NodeOptions::default().with_level_max(1);
+    let mut cluster =
+        Cluster::start_secured(&Binary::locate()?, 3, AccessMode::Open, &Security::generate()?, &options)
+            .await?;
     cluster.node_mut(2).kill()?;
     for node in 0..2 {
         cluster.restart_in(node, AccessMode::Permissive).await?;

@@ -92,9 +92,12 @@ async fn a_rolled_back_primary_never_changes_its_standby_even_after_it_has_purge
 #[tokio::test]
 async fn an_unsupported_level_stops_it_until_it_is_upgraded() -> Result<()> {
     let newer = Binary::locate_seeded()?;
-    let primary =
-        Cluster::start_binary(&newer, 1, &NodeOptions { args: Vec::new(), env: seeded("next-level") })
-            .await?;
+    let primary = Cluster::start_binary(
+        &newer,
+        1,
+        &NodeOptions { args: Vec::new(), env: seeded("next-level") }.with_level_max(5),
+    )
+    .await?;
     put(&client(&primary)?, "key", "kept").await?;
     let mut standby = start(&primary.endpoints(), &[]).await?;
     wait_caught_up(&client(&standby)?).await?;

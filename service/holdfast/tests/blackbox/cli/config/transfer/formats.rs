@@ -114,18 +114,14 @@ async fn two_thousand_keys_with_two_mebibytes_are_one_revision_and_more_go_in_ba
     Ok(())
 }
 
-/// The member without the level is the release in `HOLDFAST_RELEASE_DIR`, or else one that is down.
+/// The node is the release in `HOLDFAST_RELEASE_DIR`, or else one that keeps its cluster at level 1.
 #[tokio::test]
 async fn an_import_uses_transactions_if_a_member_lacks_the_cluster_level() -> Result<()> {
     let cluster = if let Some(dir) = std::env::var_os("HOLDFAST_RELEASE_DIR") {
         let release = Binary::at(PathBuf::from(dir).join("debug/holdfast"))?;
         Cluster::start_binary(&release, 1, &NodeOptions::default()).await?
     } else {
-        let mut cluster = Cluster::start(3).await?;
-        cluster.kill_all()?;
-        (0..2).try_for_each(|index| cluster.node_mut(index).start())?;
-        cluster.wait_leader().await?;
-        cluster
+        Cluster::start_with(1, &NodeOptions::default().with_level_max(1)).await?
     };
     let shell = Shell::at(&cluster.endpoints()[..1])?;
     let input = [variables(200, "1"), variables(1, &"x".repeat(400 << 10))].concat();
