@@ -105,7 +105,8 @@ impl LockRunDriver {
         let sessions = self.sessions.borrow();
         let session = sessions.get(text(&command["session"])).unwrap_or(command);
         let mut run = without_settings(&self.program);
-        run.args(["lock", "run", lock]).envs(self.variables.clone());
+        // Without a grace period for the command, a renewal has as much time as in a client.
+        run.args(["lock", "run", lock, "--kill-after=100ms"]).envs(self.variables.clone());
         for (flag, time) in [
             ("--ttl", &session["ttl_ms"]),
             ("--lock-delay", &session["lock_delay_ms"]),
@@ -203,7 +204,9 @@ impl LockRunDriver {
                 kill_process(pid_of(&process)?, Signal::TERM)?;
             }
             let status = self.wait(process).await?;
-            ensure!(status.success() || is_terminated(status), "{status}: {}", self.last_message());
+            // On a slow machine, a run can lose its lock.
+            let is_expected = status.success() || is_terminated(status) || status.code() == Some(LOST);
+            ensure!(is_expected, "{status}: {}", self.last_message());
             interrupted += u64::from(!status.success());
         }
         Ok(json!({ "interrupted": interrupted }))

@@ -61,7 +61,7 @@ async fn c12_closing_counts_as_a_loss_or_leaves_the_session_to_expire() -> Resul
 #[ignore = "needs an outside program: make test-ecosystem"]
 async fn c12_closing_ends_waits_and_locks_and_admits_no_acquire() -> Result<()> {
     for keep_sessions in [false, true] {
-        for_each(&WITH_BLOCKS, 1, async |case| {
+        for_each(&WITH_BLOCKS, async |case| {
             let _rival = case.take_over().await?;
             let own = json!({ "lock": case.below("own") });
             case.call("lock", own.clone()).await?;
@@ -90,7 +90,7 @@ async fn c12_closing_ends_waits_and_locks_and_admits_no_acquire() -> Result<()> 
 #[tokio::test]
 #[ignore = "needs an outside program: make test-ecosystem"]
 async fn c12_the_session_of_a_block_that_does_not_end_is_left_to_expire() -> Result<()> {
-    for_each(&WITH_BLOCKS, 1, async |case| {
+    for_each(&WITH_BLOCKS, async |case| {
         case.session(9_000, 0).await?;
         let work =
             json!({ "worker": "w", "session": "s", "rounds": 1, "work_ms": LONG_MS, "cleanup_ms": LONG_MS });
@@ -109,7 +109,7 @@ async fn c12_the_session_of_a_block_that_does_not_end_is_left_to_expire() -> Res
 #[tokio::test]
 #[ignore = "needs an outside program: make test-ecosystem"]
 async fn c12_closing_deletes_at_most_8_sessions_at_once_and_gives_up_without_a_response() -> Result<()> {
-    for_each(&WITH_BLOCKS, 1, async |case| {
+    for_each(&WITH_BLOCKS, async |case| {
         for number in 0..20 {
             case.call("lock", json!({ "lock": case.below(number) })).await?;
         }

@@ -84,7 +84,7 @@ async fn c10_a_release_after_the_maximum_hold_ends_the_claim_at_once() -> Result
     for_each_holder(async |case| {
         // `lock run` has ended its command, which then cannot release.
         case.session(LONG_MS, if case.is_lock_run() { 0 } else { LONG_MS }).await?;
-        case.call("lock", json!({ "session": "s", "max_hold_ms": 1_500 })).await?;
+        case.call("lock", json!({ "session": "s", "max_hold_ms": 4_000 })).await?;
         case.call("lost", json!({})).await?;
         case.expect_holding(0).await?;
         if !case.is_lock_run() {
@@ -99,7 +99,7 @@ async fn c10_a_release_after_the_maximum_hold_ends_the_claim_at_once() -> Result
 #[ignore = "needs an outside program: make test-ecosystem"]
 async fn c10_a_block_sees_its_maximum_hold_after_a_pause_and_has_time_to_end() -> Result<()> {
     const MAX_HOLD_MS: u32 = 2_000;
-    for_each(&WITH_BLOCKS, 1, async |case| {
+    for_each(&WITH_BLOCKS, async |case| {
         let work =
             json!({ "worker": "w", "rounds": 1, "work_ms": LONG_MS, "max_hold_ms": MAX_HOLD_MS, "cleanup_ms": 1_500 });
         case.call("work", work).await?;

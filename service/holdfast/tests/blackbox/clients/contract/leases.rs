@@ -157,11 +157,10 @@ async fn c6_a_renewal_is_due_every_third_of_the_ttl_and_outlasts_a_401_and_a_lon
 #[tokio::test]
 #[ignore = "needs an outside program: make test-ecosystem"]
 async fn c6_only_a_response_without_the_session_leads_to_its_own_keepalive() -> Result<()> {
-    const TTL_MS: u64 = 9_000;
-    let locks = soak::amount(20, 300);
-    let sessions = |request: &TappedRequest| request.body()["sessions"].as_array().map_or(0, Vec::len);
+    const LOCKS: usize = 12;
+    const TTL_MS: u64 = 12_000;
     for_each_client(async |case| {
-        lock_many(case, locks, TTL_MS).await?;
+        lock_many(case, LOCKS, TTL_MS).await?;
         case.tap.reset();
         case.tap.on_next(2, SHARED_KEEPALIVES, Action::problem(ErrorCode::Unauthenticated));
         case.tap.wait_success(SHARED_KEEPALIVES).await?;
@@ -175,10 +174,6 @@ async fn c6_only_a_response_without_the_session_leads_to_its_own_keepalive() -> 
         sleep(Duration::from_secs(1)).await;
         let running = paths(&case.tap.requests(OWN_KEEPALIVES)[own..]).len();
         ensure!(running <= 8, "{running} keepalives of single sessions run at once");
-        ensure!(
-            case.tap.requests(SHARED_KEEPALIVES).iter().all(|it| sessions(it) <= 256),
-            "more than 256 sessions"
-        );
 
         // One of them stays slow.
         let slow = frozen[own].path();
@@ -187,8 +182,26 @@ async fn c6_only_a_response_without_the_session_leads_to_its_own_keepalive() -> 
         case.tap.on(SHARED_KEEPALIVES, Action::EditBody(|body| body["renewed"] = json!({})));
         sleep(Duration::from_millis(TTL_MS * 2 / 3)).await;
         let held = case.driver.holding().await?;
-        ensure!(held >= locks - 1, "one slow renewal has cost {} locks", locks - held);
+        ensure!(held >= LOCKS - 1, "one slow renewal has cost {} locks", LOCKS - held);
         Ok(())
+    })
+    .await
+}
+
+#[tokio::test]
+#[ignore = "needs an outside program: make test-ecosystem"]
+async fn c6_a_keepalive_names_at_most_256_sessions() -> Result<()> {
+    const LOCKS: usize = 300;
+    let sessions = |request: &TappedRequest| request.body()["sessions"].as_array().map_or(0, Vec::len);
+    for_each_client(async |case| {
+        lock_many(case, LOCKS, 30_000).await?;
+        case.tap.reset();
+        case.tap
+            .wait_for("a renewal of all sessions", 2, SHARED_KEEPALIVES, TappedRequest::has_succeeded)
+            .await?;
+        let most = case.tap.requests(SHARED_KEEPALIVES).iter().map(sessions).max().unwrap_or(0);
+        ensure!(most <= 256, "a keepalive names {most} sessions");
+        case.expect_holding(LOCKS).await
     })
     .await
 }

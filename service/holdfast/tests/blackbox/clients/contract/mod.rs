@@ -10,6 +10,7 @@ mod hedging;
 mod holding;
 mod leases;
 mod live_config;
+mod node;
 mod outages;
 mod proxies;
 mod releasing;
@@ -20,12 +21,14 @@ mod waiting;
 mod watches;
 
 use std::collections::BTreeSet;
+use std::net::SocketAddr;
 
 use anyhow::{Context, Result, ensure};
 use futures_util::future::join_all;
-use holdfast_tests::harness::{Cluster, in_checkout};
+use holdfast_tests::harness::in_checkout;
 
 use self::case::ContractCase;
+use self::node::DevNode;
 use super::driver::{CLIENTS, HOLDERS, run_all, selected};
 use super::tap::{Action, TappedRequest, at};
 use super::{EVENT_TIMEOUT, LONG_MS};
@@ -41,26 +44,35 @@ const WITH_BLOCKS: [&str; 4] = ["python", "python-async", "go", "typescript"];
 
 /// Runs a scenario for all clients at once.
 async fn for_each_client(scenario: impl AsyncFn(&ContractCase) -> Result<()>) -> Result<()> {
-    for_each(&CLIENTS, 1, scenario).await
+    for_each(&CLIENTS, scenario).await
 }
 
 /// Runs a scenario for all clients and `lock run` at once.
 async fn for_each_holder(scenario: impl AsyncFn(&ContractCase) -> Result<()>) -> Result<()> {
-    for_each(&HOLDERS, 1, scenario).await
+    for_each(&HOLDERS, scenario).await
 }
 
-/// Runs a scenario for some holders at once. With several nodes, their endpoints lead to a follower.
+/// Runs a scenario for some holders at once, on one node.
 async fn for_each(
     holders: &[&'static str],
-    nodes: usize,
+    scenario: impl AsyncFn(&ContractCase) -> Result<()>,
+) -> Result<()> {
+    if selected(holders)?.is_empty() {
+        return Ok(());
+    }
+    let node = DevNode::start().await?;
+    let result = for_each_at(node.address, holders, scenario).await;
+    node.stop().await?;
+    result
+}
+
+/// Runs a scenario for some holders at once, whose endpoints lead to this node.
+async fn for_each_at(
+    node: SocketAddr,
+    holders: &[&'static str],
     scenario: impl AsyncFn(&ContractCase) -> Result<()>,
 ) -> Result<()> {
     let names = selected(holders)?;
-    if names.is_empty() {
-        return Ok(());
-    }
-    let cluster = Cluster::start(nodes).await?;
-    let node = cluster.nodes()[(cluster.wait_leader().await? + 1) % nodes].addresses().api;
     let cases = join_all(names.iter().map(|name| ContractCase::start(name, node))).await;
     let run = async |case: Result<ContractCase>| {
         let case = case?;

@@ -5,15 +5,18 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use holdfast_api::ErrorCode;
+use holdfast_tests::harness::Cluster;
 use serde_json::json;
 
-use super::{Action, CLAIMS, CLIENTS, at, for_each, for_each_client, for_each_holder, paths};
+use super::{Action, CLAIMS, CLIENTS, at, for_each_at, for_each_client, for_each_holder, paths};
 use crate::clients::lossy_proxy::LossyProxy;
 
 #[tokio::test]
 #[ignore = "needs an outside program: make test-ecosystem"]
 async fn c1_a_busy_client_stays_on_its_endpoints() -> Result<()> {
-    for_each(&CLIENTS, 3, async |case| {
+    let cluster = Cluster::start(3).await?;
+    let follower = cluster.nodes()[(cluster.wait_leader().await? + 1) % 3].addresses().api;
+    for_each_at(follower, &CLIENTS, async |case| {
         for _ in 0..150 {
             case.driver.call(json!({ "op": "put", "key": "busy", "value": "v" })).await?;
         }

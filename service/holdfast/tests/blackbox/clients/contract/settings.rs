@@ -137,7 +137,7 @@ async fn c17_a_setting_comes_from_its_variable_or_else_from_the_pod_directory() 
         ensure!(request.endpoint == 1, "{request:?}");
         expect_token(&request, Some("variable-token"))?;
         let name = holder_name(case, "of-variable", "variables").await?;
-        ensure!(name == "named", "the holder is {name}");
+        ensure!(name == "named", "the holder is {name}, despite HOLDFAST_CLIENT_NAME");
         Ok(())
     })
     .await

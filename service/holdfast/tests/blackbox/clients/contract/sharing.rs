@@ -129,7 +129,7 @@ async fn c14_only_a_wait_that_cannot_succeed_is_refused() -> Result<()> {
 #[ignore = "needs an outside program: make test-ecosystem"]
 async fn c15_a_forked_child_has_only_its_own_sessions() -> Result<()> {
     // The runtimes of the other languages do not survive a fork.
-    for_each(&["python", "python-async"], 1, async |case| {
+    for_each(&["python", "python-async"], async |case| {
         case.session(LONG_MS, 0).await?;
         let granted = case.call("lock", json!({ "session": "s" })).await?;
         let child = case.call("fork", json!({ "session": "s" })).await?;
@@ -145,7 +145,7 @@ async fn c15_a_forked_child_has_only_its_own_sessions() -> Result<()> {
 #[ignore = "needs an outside program: make test-ecosystem"]
 async fn c16_a_wait_with_the_context_of_a_block_ends_when_its_lock_is_lost() -> Result<()> {
     // The blocks of the other clients have neither a context nor a signal.
-    for_each(&["go", "typescript"], 1, async |case| {
+    for_each(&["go", "typescript"], async |case| {
         case.tap.on(CLAIMS, Action::HoldResponse);
         let revoke_outer = async {
             case.wait_for_holder().await?;
