@@ -70,9 +70,11 @@ func TestCancelledCallsLeaveNothingBehind(t *testing.T) {
 	client.closeIdleConnections()
 	before := goroutines()
 
+	startedAt := time.Now()
 	for way := range 3 {
 		wantText(t, endAbruptly(testContext(t), client, name(0), way, nil), "true")
 	}
+	spanMax := 300*time.Millisecond + 2*time.Since(startedAt)
 	var group sync.WaitGroup
 	var entered atomic.Int32
 	for worker := range workers {
@@ -90,7 +92,7 @@ func TestCancelledCallsLeaveNothingBehind(t *testing.T) {
 					entered.Add(1)
 					span -= span / 10
 				} else {
-					span = min(span+span/10, 300*time.Millisecond)
+					span = min(span+span/10, spanMax)
 				}
 				cancel()
 			}
