@@ -3,13 +3,13 @@
 use holdfast_api::client::{Client, ConfigError, ConfigSnapshot, LiveConfig};
 use serde_json::{Value, json};
 
-use crate::{DriverCommand, NAMESPACE};
+use crate::DriverCommand;
 
 pub(super) async fn start(client: &Client, command: DriverCommand) -> Result<LiveConfig<Value>, ConfigError> {
     let DriverCommand { prefixes, release, cache, reject, health_file, .. } = command;
     let mut source = match release {
-        Some(prefix) => client.config(NAMESPACE, [prefix]).released(true),
-        None => client.config(NAMESPACE, prefixes),
+        Some(prefix) => client.config(client.default_namespace(), [prefix]).released(true),
+        None => client.config(client.default_namespace(), prefixes),
     };
     if let Some(path) = cache {
         source = source.cache(path);

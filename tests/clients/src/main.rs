@@ -21,8 +21,6 @@ use holdfast_api::watch::Change;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-const NAMESPACE: &str = "default";
-
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct DriverCommand {
@@ -91,7 +89,7 @@ impl RustDriver {
         let wait = if command.forever { Duration::MAX } else { Duration::from_millis(command.wait_ms) };
         let mut request = self
             .client
-            .lock(NAMESPACE, lock)
+            .lock(self.client.default_namespace(), lock)
             .also(&command.also)
             .ttl(Duration::from_millis(command.ttl_ms))
             .wait(wait)
@@ -207,14 +205,21 @@ impl RustDriver {
         let guard = (!lock.is_empty()).then(|| WriteGuard::lock(&lock, token));
         Ok(match op.as_str() {
             "get" => {
-                let item = self.client.get_config(NAMESPACE, &key, &ReadQuery::default()).await?.value;
+                let item = self
+                    .client
+                    .get_config(self.client.default_namespace(), &key, &ReadQuery::default())
+                    .await?
+                    .value;
                 json!({ "value": str::from_utf8(&item.bytes)?, "revision": item.mod_revision })
             }
             "put" => {
                 let condition =
                     if_revision.map_or(WriteCondition::None, |at| WriteCondition::Revision(ETag(at)));
                 let options = WriteOptions { condition, guard, ..WriteOptions::default() };
-                let written = self.client.put_config(NAMESPACE, &key, value, "text/plain", &options).await?;
+                let written = self
+                    .client
+                    .put_config(self.client.default_namespace(), &key, value, "text/plain", &options)
+                    .await?;
                 json!({ "revision": written.value.mod_revision })
             }
             "txn" => {
@@ -223,13 +228,15 @@ impl RustDriver {
                     "success": [{ "put": { "key": key, "value": value } }],
                 }))?;
                 let options = TxnOptions { guard, ..TxnOptions::default() };
-                let result = self.client.txn(NAMESPACE, &request, &options).await?.value;
+                let result =
+                    self.client.txn(self.client.default_namespace(), &request, &options).await?.value;
                 json!({ "revision": if result.succeeded { result.revision } else { 0 } })
             }
             "watch" => {
                 let query =
                     WatchQuery { prefix: vec![key], initial: Some(Initial::State), ..WatchQuery::default() };
-                self.watch = Some(Box::new(self.client.watch_config(NAMESPACE, &query)));
+                self.watch =
+                    Some(Box::new(self.client.watch_config(self.client.default_namespace(), &query)));
                 json!({})
             }
             "next" => {

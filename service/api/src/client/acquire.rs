@@ -3,7 +3,14 @@
 //! A node that holds a waiting request is silent, and so is a frozen one. A wait is therefore a series of short calls, each
 //! of which must get a response. They repeat one claim id, which keeps its position in the queue.
 
-use std::{fmt, sync::Arc, time::Duration};
+use std::{
+    fmt,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
 
 use reqwest::Method;
 use serde_json::{Value, json};
@@ -49,6 +56,8 @@ pub(super) struct AcquireCall {
     /// The TTL of the claim's session, if it is known.
     pub(super) ttl: Option<Duration>,
     pub(super) on_queued: Option<OnQueued>,
+    /// Set once the claim is queued, for the other users of its session.
+    pub(super) is_queued: Arc<AtomicBool>,
 }
 
 impl AcquireCall {
@@ -63,7 +72,7 @@ impl AcquireCall {
 
     fn new(path: String, body: Value, wait_ms: u64) -> Self {
         let wait = Wait::start(Duration::from_millis(wait_ms));
-        Self { path, body, release: None, wait, ttl: None, on_queued: None }
+        Self { path, body, release: None, wait, ttl: None, on_queued: None, is_queued: Arc::default() }
     }
 
     /// Returns the wait of the next call. The server renews a claim's own session only while a request waits, so a frozen node
@@ -101,6 +110,7 @@ impl Client {
                     may_exist = true;
                     credential_deadline = None;
                     acquire.release = None;
+                    acquire.is_queued.store(true, Ordering::Relaxed);
                     if let Some(OnQueued(callback)) = &acquire.on_queued
                         && let Ok(ClaimView::Queued(queued)) = read_json(&reply).map(|view| view.value)
                     {

@@ -9,6 +9,7 @@ use crate::{
     client::{
         compat::ResponseDecoder,
         error::{AttemptError, ClientError, ProtocolError},
+        hedge::Arrivals,
     },
     error::{Applied, ErrorCode, Problem},
     header,
@@ -99,12 +100,14 @@ pub(crate) async fn attempt(
     url: Url,
     request: &WireRequest,
     timeout: Duration,
+    arrivals: &Arrivals,
 ) -> Result<WireResponse, FailedAttempt> {
     let mut builder = request.builder(http, url).timeout(timeout);
     if let Some(body) = &request.body {
         builder = builder.body(body.clone());
     }
-    read_response(send(builder).await?).await
+    let response = send(builder).await?;
+    arrivals.during(read_response(response)).await
 }
 
 /// Requests a stream once. `timeout` covers the head of a successful response, whose body is endless, and the

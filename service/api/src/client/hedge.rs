@@ -5,6 +5,8 @@
 
 use std::{future::poll_fn, pin::Pin, task::Poll, time::Duration};
 
+use tokio::sync::watch;
+
 use crate::client::{
     attempt::{FailedAttempt, RetryTarget},
     pool::Connections,
@@ -23,13 +25,26 @@ pub(crate) enum Hedge {
     After(Duration),
 }
 
+/// The responses of one call whose bodies are being read. They are not hedged, because a slow link would only get slower.
+#[derive(Debug, Default)]
+pub(crate) struct Arrivals(watch::Sender<()>);
+
+impl Arrivals {
+    /// Counts a response as arriving while `reading` runs.
+    pub(crate) async fn during<T>(&self, reading: impl Future<Output = T>) -> T {
+        let _arriving = self.0.subscribe();
+        reading.await
+    }
+}
+
 impl Hedge {
     /// Resolves when the response to a request that waits this long is overdue.
-    async fn due(self, wait: Duration) {
+    async fn due(self, wait: Duration, arrivals: &Arrivals) {
         match self {
             Self::Never => std::future::pending().await,
             Self::After(delay) => tokio::time::sleep(wait.saturating_add(delay)).await,
         }
+        arrivals.0.closed().await;
     }
 }
 
@@ -52,6 +67,7 @@ impl Transport {
         first: usize,
         hedge: Hedge,
         wait: Duration,
+        arrivals: &Arrivals,
         send: impl Fn(reqwest::Client, usize) -> F,
     ) -> Round<T>
     where
@@ -66,7 +82,7 @@ impl Transport {
         let mut attempts = 1;
         let mut uncertain = false;
         let mut newest = first;
-        let mut due = Box::pin(hedge.due(wait));
+        let mut due = Box::pin(hedge.due(wait, arrivals));
         loop {
             let (result, endpoint, fresh) = tokio::select! {
                 biased;
@@ -75,7 +91,7 @@ impl Transport {
                     newest = self.after(newest);
                     in_flight.push(start(newest, Some(self.pool.fresh())));
                     attempts += 1;
-                    due.set(hedge.due(Duration::ZERO));
+                    due.set(hedge.due(Duration::ZERO, arrivals));
                     continue;
                 }
             };

@@ -269,7 +269,9 @@ impl LockRequest {
             let detail = "a lock set cannot have a minimum hold or contain an election";
             return Err(Problem::new(ErrorCode::InvalidField, detail).into());
         }
-        let turn = session.map(|session| session.users().join(self.target.with_siblings(&self.also)));
+        let is_exclusive = self.share.0.is_none();
+        let turn =
+            session.map(|session| session.users().join(self.target.with_siblings(&self.also), is_exclusive));
         loop {
             let is_last = wait.is_over();
             let error = match self.claim_once(session, turn.as_ref(), wait).await {
@@ -302,7 +304,7 @@ impl LockRequest {
             None => OnDrop::Delete,
         };
         let mut clean_up = CleanUp::new(&self.client, address.path(), on_drop);
-        let send = |left| Box::pin(self.send(&address, session, left));
+        let send = |left| Box::pin(self.send(&address, session, turn, left));
         let granted = match session.zip(turn) {
             Some((session, turn)) => while_live(session, turn.take(wait.left, send)).await,
             None => send(wait.left).await,
@@ -331,11 +333,13 @@ impl LockRequest {
         &self,
         address: &ClaimAddress,
         session: Option<&Session>,
+        turn: Option<&SessionTurn>,
         wait: Duration,
     ) -> Result<Grant, ClientError> {
         let call = AcquireCall {
             release: self.release.clone(),
             wait: Wait::start(wait),
+            is_queued: turn.map(SessionTurn::queued_flag).unwrap_or_default(),
             ttl: Some(session.map_or(self.ttl, |session| session.lease().ttl())),
             ..self.call(address, session)
         };

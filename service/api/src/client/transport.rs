@@ -32,7 +32,7 @@ use crate::{
         compat::ResponseDecoder,
         credentials::BearerToken,
         error::{AttemptError, ClientError, InvalidRequest, ProtocolError},
-        hedge::{Hedge, Round},
+        hedge::{Arrivals, Hedge, Round},
         keepalives::SharedKeepalives,
         pool::Pool,
         proxy::Route,
@@ -187,6 +187,7 @@ impl Transport {
         hedge: Hedge,
     ) -> Result<CallResponse, ClientError> {
         let started_at = Instant::now();
+        let arrivals = &Arrivals::default();
         let deadline =
             CallDeadline::after(timeouts.overall.saturating_add(call.wait.max(timeouts.wait_left())));
         let send = |http: reqwest::Client, endpoint: usize| async move {
@@ -196,7 +197,8 @@ impl Transport {
             self.authorize(endpoint, &mut request);
             let timeout = deadline.remaining().min(timeouts.attempt.saturating_add(wait));
             let sent_at = clock.now();
-            let mut result = attempt(&http, url, &request, timeout).await.map(|wire| (wire, sent_at));
+            let mut result =
+                attempt(&http, url, &request, timeout, arrivals).await.map(|wire| (wire, sent_at));
             if !timeouts.wait_left().is_zero() {
                 result = result.map_err(FailedAttempt::retrying_server_errors);
             }
@@ -213,7 +215,8 @@ impl Transport {
         let mut tls_faults = 0;
         while !deadline.remaining().is_zero() {
             let wait = call.wait_at(started_at.elapsed());
-            let Round { result, endpoint, attempts, uncertain } = self.round(next, hedge, wait, send).await;
+            let Round { result, endpoint, attempts, uncertain } =
+                self.round(next, hedge, wait, arrivals, send).await;
             state.attempts += attempts;
             state.uncertain |= uncertain;
             let (retry_after, retry_target) = match result {
@@ -314,7 +317,7 @@ impl Transport {
             self.authorize(endpoint, &mut request);
             open(&http, url, &request, timeout).await
         };
-        self.round(first, hedge, Duration::ZERO, send).await
+        self.round(first, hedge, Duration::ZERO, &Arrivals::default(), send).await
     }
 
     /// Returns the backoff before the next attempt. It has jitter, so that clients that failed together do

@@ -2,7 +2,14 @@
 //!
 //! The server takes a session for one thread of control, and rejects a claim that would wait behind the same session.
 
-use std::{thread::ThreadId, time::Duration};
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    thread::ThreadId,
+    time::Duration,
+};
 
 use tokio::{sync::watch, time::Instant};
 
@@ -26,6 +33,9 @@ struct SessionUser {
     targets: Vec<LockTarget>,
     /// The task, or the thread of a `block_on`.
     caller: Result<tokio::task::Id, ThreadId>,
+    is_exclusive: bool,
+    /// Whether a response has shown its claim in the queue.
+    is_queued: Arc<AtomicBool>,
     is_held: bool,
     /// The locks of the cycle for which the server last rejected its claim.
     stuck_on: Vec<LockTarget>,
@@ -41,10 +51,18 @@ pub(super) struct SessionTurn {
 }
 
 impl SessionUsers {
-    pub(super) fn join(&self, targets: Vec<LockTarget>) -> SessionTurn {
+    pub(super) fn join(&self, targets: Vec<LockTarget>, is_exclusive: bool) -> SessionTurn {
         let id = rand::random();
         let caller = tokio::task::try_id().ok_or_else(|| std::thread::current().id());
-        let user = SessionUser { id, targets, caller, is_held: false, stuck_on: Vec::new() };
+        let user = SessionUser {
+            id,
+            targets,
+            caller,
+            is_exclusive,
+            is_queued: Arc::default(),
+            is_held: false,
+            stuck_on: Vec::new(),
+        };
         self.0.send_modify(|users| users.push(user));
         SessionTurn { users: self.clone(), id, is_kept: false }
     }
@@ -96,6 +114,12 @@ impl SessionTurn {
         Err(if may_exist { undecided(error) } else { error })
     }
 
+    /// Returns the flag that the calls of this acquire set once its claim is queued.
+    pub(super) fn queued_flag(&self) -> Arc<AtomicBool> {
+        let users = self.users.0.borrow();
+        Arc::clone(&users[self.position(&users)].is_queued)
+    }
+
     pub(super) fn mark_held(&self) {
         self.users.0.send_modify(|users| {
             let position = self.position(users);
@@ -118,7 +142,9 @@ impl SessionTurn {
             let mut ahead = earlier.iter().filter(|other| !other.is_held && other.targets.contains(target));
             if wait.is_zero() {
                 // The lock may have room for both, and the server keeps the order of the claims that it has.
-                return ahead.all(|other| other.stuck_on.is_empty());
+                let is_behind =
+                    |other: &SessionUser| rest[0].is_exclusive && other.is_queued.load(Ordering::Relaxed);
+                return ahead.all(|other| other.stuck_on.is_empty() && !is_behind(other));
             }
             // A caller that those ahead are waiting for does not queue behind them. The server decides its claim.
             ahead

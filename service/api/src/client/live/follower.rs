@@ -106,21 +106,36 @@ impl ConfigFollower {
         spawn_blocking(move || ConfigSnapshot::load(&path, &source)).await.ok()?
     }
 
-    /// Applies the first config, or the last good copy if that one is rejected.
+    /// Applies the first config. If that is rejected, it applies the last good copy, or else what the withdrawal of a provisional
+    /// release brings.
     pub(super) async fn first<T>(
         &mut self,
         mut load: impl FnMut(&ConfigSnapshot) -> Result<T, String>,
     ) -> Result<T, ConfigError> {
         let mut snapshot = self.next().await?;
-        let mut loaded = load(&snapshot).inspect_err(|error| self.failed(&snapshot, error));
-        if loaded.is_err()
-            && let Some(cached) = self.last_good().await
-        {
-            loaded = load(&cached).or(loaded);
-            snapshot = Arc::new(cached);
+        loop {
+            let error = match load(&snapshot) {
+                Ok(value) => return self.applied(&snapshot).await.map(|()| value),
+                Err(error) => error,
+            };
+            self.failed(&snapshot, &error);
+            if let Some(cached) = self.last_good().await
+                && let Ok(value) = load(&cached)
+            {
+                return self.applied(&Arc::new(cached)).await.map(|()| value);
+            }
+            snapshot = self.after_withdrawal(&snapshot).await.ok_or(ConfigError::Rejected(error))?;
         }
-        let value = loaded.map_err(ConfigError::Rejected)?;
-        self.applied(&snapshot).await.map(|()| value)
+    }
+
+    /// Gives the cluster the time of a call to replace a provisional release that has failed.
+    async fn after_withdrawal(&mut self, failed: &ConfigSnapshot) -> Option<Arc<ConfigSnapshot>> {
+        let ConfigSource { client, report, .. } = &self.shared.source;
+        let is_confirmed = self.shared.last_good.lock().await.confirmed == Some(failed.revision);
+        if !report.released || report.once || is_confirmed || self.is_cached {
+            return None;
+        }
+        timeout(client.deadline(), self.next()).await.ok()?.ok()
     }
 
     /// Reports that a config is in effect, and saves it as the last good copy. A release is saved when its rollout has ended.
