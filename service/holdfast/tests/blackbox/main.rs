@@ -36,6 +36,7 @@ mod recovery;
 mod rejections;
 mod released;
 mod rest;
+mod rust_client;
 mod schema_cost;
 mod upgrade;
 mod watch;
