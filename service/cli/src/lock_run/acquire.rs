@@ -72,8 +72,11 @@ fn request(run: &LockRun<'_>, client: &Client) -> LockRequest {
     }
 }
 
-/// Returns the session name that identifies this process: `host:pid`.
+/// Returns the session name that identifies this process: `host:pid`. With `HOLDFAST_CLIENT_NAME`, the client's default applies.
 fn process_name() -> Option<String> {
+    if std::env::var("HOLDFAST_CLIENT_NAME").is_ok_and(|name| !name.is_empty()) {
+        return None;
+    }
     let system = rustix::system::uname();
     let host = system.nodename().to_str().ok().filter(|host| !host.is_empty())?;
     Some(format!("{host}:{}", std::process::id()))
