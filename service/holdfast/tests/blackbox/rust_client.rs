@@ -19,7 +19,11 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 async fn wait_until_all_locks_are_free(client: &Client) -> Result<()> {
     poll("all locks to be free", TIMEOUT, async || {
         match client.list_locks("default", &ListQuery::default()).await {
-            Ok(list) if list.value.items.is_empty() => Polled::Ready(()),
+            Ok(list)
+                if list.value.items.iter().all(|lock| lock.holders.is_empty() && lock.queue.is_empty()) =>
+            {
+                Polled::Ready(())
+            }
             other => Polled::NotYet(format!("{other:?}")),
         }
     })
