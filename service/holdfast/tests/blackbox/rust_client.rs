@@ -89,14 +89,19 @@ async fn futures_that_are_dropped_at_random_moments_leave_no_lock_behind() -> Re
     for round in 0..10 {
         Box::pin(block(round)).await?;
     }
-    let usual = began.elapsed() / 10;
+    let mut usual = began.elapsed() / 10;
     let mut random = StdRng::seed_from_u64(95);
     let mut dropped = 0;
     let mut round = 0;
     while dropped < 1_000 {
         let moment = usual.mul_f64(random.random_range(0.0..1.5));
+        let round_began = Instant::now();
         match timeout(moment, Box::pin(block(round))).await {
-            Ok(result) => result?,
+            Ok(result) => {
+                result?;
+                // The moments follow the speed of the machine.
+                usual = (usual * 3 + round_began.elapsed()) / 4;
+            }
             Err(_) => dropped += 1,
         }
         round += 1;
