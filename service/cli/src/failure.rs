@@ -230,7 +230,9 @@ pub fn advice(error: &ClientError) -> Option<&'static str> {
         ClientError::Problem(problem)
             if problem.code() == ErrorCode::NotCaughtUp && cause(problem) == Some("level-unsupported") =>
         {
-            Some("upgrade, start or remove the members that lack the cluster level, then retry")
+            Some(
+                "upgrade, start or remove the members that lack the cluster level, or else finalize the upgrade; then retry",
+            )
         }
         ClientError::Problem(problem) if cause(problem) == Some("quiet-period") => Some(
             "wait; if no earlier holder can still be working, an admin can end it with `holdfast cluster resume`",

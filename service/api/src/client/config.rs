@@ -101,7 +101,7 @@ fn is_path(key: &str) -> bool {
 
 impl Client {
     /// Returns a client that also accepts keys that are not paths, as etcd clients write them, and shares this client's
-    /// connections. Writing such a key raises the cluster level to 3.
+    /// connections.
     #[must_use]
     pub fn with_any_key(&self) -> Self {
         Self { any_key: true, ..self.clone() }

@@ -58,7 +58,7 @@ struct MessageArg {
 /// A flag of every write that names its keys.
 #[derive(Debug, Args)]
 struct AnyKeyArg {
-    /// Accept a key that is not a path, such as /registry/pods. It raises the cluster level to 3
+    /// Accept a key that is not a path, such as /registry/pods
     #[arg(long)]
     any_key: bool,
 }

@@ -122,7 +122,11 @@ pub(super) async fn use_lock(actor: &Actor) -> Option<()> {
     };
     let _ = tokio::join!(timeout(random_ms(0..pick(&[50, 1_000, 5_000])), hold(actor, &guard, ttl)), work);
     // Some holders just disappear, and some write while they release.
-    let guard = Rc::into_inner(guard).filter(|_| random_bool(0.85))?;
+    let guard = Rc::into_inner(guard)?;
+    if random_bool(0.15) {
+        guard.detach();
+        return None;
+    }
     let late_write = async {
         if name != ELECTION && random_bool(0.3) {
             write_guarded(actor, name, token, None).await

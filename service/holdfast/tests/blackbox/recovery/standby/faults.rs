@@ -170,16 +170,22 @@ async fn a_missing_route_and_bad_responses_are_reported_and_the_next_endpoint_is
     let bad = [
         (format!("{}/older", primary.nodes()[0].api_url()), "primary-too-old", "upgrade"),
         (
-            serve_bytes("HTTP/1.1 200 OK\r\ncontent-length: 90\r\n\r\n", 50, &mut tasks).await?,
+            serve_bytes("HTTP/1.1 200 OK\r\ncluster-id: c\r\ncontent-length: 90\r\n\r\n", 50, &mut tasks)
+                .await?,
             "unreachable",
             "body",
         ),
         (
-            serve_bytes("HTTP/1.1 200 OK\r\ncontent-length: 50\r\n\r\n", 50, &mut tasks).await?,
+            serve_bytes("HTTP/1.1 200 OK\r\ncluster-id: c\r\ncontent-length: 50\r\n\r\n", 50, &mut tasks)
+                .await?,
             "invalid-response",
             "damaged",
         ),
-        (serve_bytes("HTTP/1.1 200 OK\r\n\r\n", 30 << 20, &mut tasks).await?, "invalid-response", "exceeds"),
+        (
+            serve_bytes("HTTP/1.1 200 OK\r\ncluster-id: c\r\n\r\n", 30 << 20, &mut tasks).await?,
+            "invalid-response",
+            "exceeds",
+        ),
     ];
     for (url, cause, word) in &bad {
         restart(&mut standby, std::slice::from_ref(url), &[])?;
