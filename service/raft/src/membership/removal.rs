@@ -13,13 +13,14 @@ use std::time::{Duration, Instant};
 use futures_util::future::join_all;
 use holdfast_peer::PeerPool;
 use tokio::sync::watch;
-use tokio::time::MissedTickBehavior;
 
 use crate::handle::Handle;
 use crate::status::Role;
 
-/// The interval at which the node checks whether to probe. A probe costs each member one handshake.
+/// The longest time between two checks, and the time between two probes. A probe costs each member one handshake.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// The shortest time between two checks.
+const PAUSE_MIN: Duration = Duration::from_millis(10);
 
 impl Handle {
     /// Whether this node knows that it was removed from its cluster.
@@ -37,18 +38,22 @@ impl Handle {
     /// leader.
     pub async fn detect_removal(self, peers: PeerPool, silence_max: Duration) {
         let started = Instant::now();
-        let mut interval = tokio::time::interval(CHECK_INTERVAL);
-        interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut pause = Duration::ZERO;
         loop {
             tokio::select! {
                 () = peers.removed() => break,
-                _ = interval.tick() => {}
+                () = tokio::time::sleep(pause) => {}
             }
             if self.has_applied_its_removal() {
                 break;
             }
-            if silence_max < self.leader_silence().unwrap_or_else(|| started.elapsed()) {
+            // The first probe must not be late, or the node would first tell its clients that it is isolated.
+            let left = silence_max.saturating_sub(self.leader_silence().unwrap_or_else(|| started.elapsed()));
+            if left.is_zero() {
                 self.probe(&peers).await;
+                pause = CHECK_INTERVAL;
+            } else {
+                pause = left.clamp(PAUSE_MIN, CHECK_INTERVAL);
             }
         }
         tracing::warn!(

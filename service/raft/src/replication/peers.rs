@@ -81,9 +81,11 @@ impl RaftPeers {
             }
             Err(_) => return Err(HandshakeRejection::NotAccepting),
         }
-        self.pool.join_cluster(cluster_id).map_err(|actual| HandshakeRejection::WrongCluster { actual })?;
-        tracing::info!(cluster_id, "joined cluster");
-        Ok(())
+        // Several connections can get here at once.
+        if self.pool.cluster_id().is_none() {
+            tracing::info!(cluster_id, "joined cluster");
+        }
+        self.pool.join_cluster(cluster_id).map_err(|actual| HandshakeRejection::WrongCluster { actual })
     }
 
     fn raft(&self) -> &HoldfastRaft {
