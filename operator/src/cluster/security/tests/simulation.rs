@@ -194,7 +194,7 @@ async fn respond(stream: impl AsyncRead + AsyncWrite + Unpin, member: &Member) -
     };
     let body = body.to_string();
     let response = format!(
-        "HTTP/1.1 {status} -\r\ncontent-type: application/{kind}\r\ncontent-length: {}\r\nconnection: close\r\n\r\n{body}",
+        "HTTP/1.1 {status} -\r\nserved-by: 1\r\ncontent-type: application/{kind}\r\ncontent-length: {}\r\nconnection: close\r\n\r\n{body}",
         body.len()
     );
     stream.write_all(response.as_bytes()).await.ok()?;

@@ -195,7 +195,7 @@ async fn check_frozen_waiter(cluster: &mut Cluster, leader: usize, node: usize) 
     cluster.node_mut(node).resume()
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_that_receives_no_log_reads_the_newest_value_and_gets_a_grant() -> Result<()> {
     /// The leader reaches the member only through a relay at this loopback address.
     const RELAY_HOST: &str = "127.0.0.2";

@@ -354,6 +354,7 @@ async fn it_picks_free_ports_reports_them_and_stops_with_its_input() -> Result<(
             url.as_str().and_then(|url| url.strip_prefix("http://")?.parse().ok()).context("an address")
         };
         let claim = raw_request("PUT", "/v1/namespaces/default/locks/a/claims/a")
+            .header("Host", "localhost")
             .json(&serde_json::json!({ "ttl_ms": 60_000 }));
         exchange(address(&report["endpoint"])?, &claim.bytes()).await?.expect(201);
         std::net::TcpStream::connect::<std::net::SocketAddr>(address(&report["nodes"][0]["etcd"])?)?;

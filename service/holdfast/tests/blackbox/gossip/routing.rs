@@ -12,7 +12,7 @@ use super::{TIMEOUT, wait_gossip_status};
 /// The address at which the leader reaches the other node. All of 127.0.0.0/8 is loopback.
 const OTHER_HOST: &str = "127.0.0.2";
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_the_leader_cannot_reach_still_forwards_requests() -> Result<()> {
     let mut cluster = Cluster::start(1).await?;
     let args = ["--advertise-host", OTHER_HOST].map(str::to_owned).to_vec();

@@ -28,10 +28,10 @@ async fn a_new_cluster_has_every_feature_while_a_member_is_down() -> Result<()> 
         "lock hold deploy --for 1h -m incident",
         "config put app/a 1 -m why",
         "config put old/a 1",
-        "config rm --prefix old/ --yes",
+        "config rm --prefix old/",
         "config retention --versions 5 --yes",
         "config erase old/a --yes",
-        "release create app/",
+        "config release create app/",
         "session end s",
     ] {
         shell.text(&Vec::from_iter(command.split(' ')))?;

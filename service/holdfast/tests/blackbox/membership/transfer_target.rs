@@ -8,7 +8,8 @@ use crate::membership::admin::{MembershipAdmin, TargetRole, address_request};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_voter_that_cannot_reach_another_is_not_chosen_as_transfer_target() -> Result<()> {
-    let cluster = Cluster::launch(3, &NodeOptions::default()).await?;
+    // Only at level 1 can a node be added at an address at which it does not listen.
+    let cluster = Cluster::launch(3, &NodeOptions::default().with_level_max(1)).await?;
     let result = pass_over(&cluster).await;
     result.map_err(|error| cluster.explain(error))
 }

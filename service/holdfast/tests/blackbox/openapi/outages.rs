@@ -97,7 +97,7 @@ async fn a_standby_does_not_serve_the_log() -> anyhow::Result<()> {
 #[tokio::test]
 async fn the_operating_state_and_the_revision_change_only_once_all_members_have_level_5() -> anyhow::Result<()>
 {
-    let mut cluster = Cluster::start(3).await?;
+    let mut cluster = Cluster::start_with(3, &NodeOptions::default().with_level_max(4)).await?;
     let leader = cluster.wait_leader().await?;
     let address = api(&cluster, leader);
     let id = sent(address, raw_request("GET", "/v1/cluster")).await.value()["cluster_id"].clone();
@@ -112,7 +112,8 @@ async fn the_operating_state_and_the_revision_change_only_once_all_members_have_
         sent(address, request).await.rejected(409, "not-caught-up");
     }
     cluster.node_mut((leader + 1) % 3).start()?;
-    for request in requests() {
+    let raise = raw_request("POST", "/v1/cluster/level").json(&json!({ "level": 5 }));
+    for request in [raise].into_iter().chain(requests()) {
         let accepted = poll("the change", Duration::from_secs(20), async || {
             match exchange(address, &request.bytes()).await.map(|response| response.status) {
                 Ok(200) => Polled::Ready(()),
