@@ -249,7 +249,7 @@ fn membership_error(error: MembershipError, replayable: bool) -> ServiceError {
     let refusal = match error {
         MembershipError::NotLeading => return ServiceError::not_leading(),
         MembershipError::Unknown { reason } => return ServiceError::unknown(reason, replayable),
-        MembershipError::LevelUnsupported(_) => {
+        MembershipError::LevelUnsupported(_) | MembershipError::Unreachable { .. } => {
             return ServiceError::Cluster(
                 ClusterRefusal::NodeLacksLevel,
                 format!("{detail}; nothing was changed"),

@@ -16,7 +16,7 @@ use bytes::{BufMut, Bytes};
 use futures_util::future::join_all;
 use holdfast_core::domain::{Command, LEVEL, Level, Proposal};
 use holdfast_core::{LeaderId, Member, NodeId};
-use holdfast_peer::{CallChannel, Peer, PeerPool, SOFTWARE};
+use holdfast_peer::{CallChannel, CallError, Peer, PeerPool, SOFTWARE};
 use holdfast_runtime::seeded_bugs::{SeededBug, active};
 use holdfast_storage::record::RecordKind;
 use openraft::impls::ProgressResponder;
@@ -185,14 +185,19 @@ async fn poll(pool: &PeerPool, status: &Status) -> Vec<LevelReport> {
 }
 
 async fn request_report(pool: &PeerPool, peer: &Peer, node: NodeId, member: &Member) -> LevelReport {
-    match peer.call(CallChannel::Control, KIND_LEVEL, Bytes::new(), LEVEL_REPORT_TIMEOUT).await {
-        // The first release refuses this kind of call.
-        Ok(response) => {
-            let supported = decode_response(&response).unwrap_or(Level::FIRST);
-            LevelReport::of(node, member, pool.software_of(node).as_deref(), supported)
-        }
-        Err(_) => LevelReport::silent(node, member),
-    }
+    try_request_report(pool, peer, node, member).await.unwrap_or_else(|_| LevelReport::silent(node, member))
+}
+
+async fn try_request_report(
+    pool: &PeerPool,
+    peer: &Peer,
+    node: NodeId,
+    member: &Member,
+) -> Result<LevelReport, CallError> {
+    let response = peer.call(CallChannel::Control, KIND_LEVEL, Bytes::new(), LEVEL_REPORT_TIMEOUT).await?;
+    // The first release refuses this kind of call.
+    let supported = decode_response(&response).unwrap_or(Level::FIRST);
+    Ok(LevelReport::of(node, member, pool.software_of(node).as_deref(), supported))
 }
 
 /// Returns Raft's form of a leadership.
@@ -340,8 +345,12 @@ impl Handle {
         for (node, member) in nodes {
             let peer = pool.peer(*node, &member.peer);
             peer.reset_backoff();
-            let report = request_report(pool, &peer, *node, member).await;
-            let checked = LevelUnsupported::check(level, [report]);
+            let checked = match try_request_report(pool, &peer, *node, member).await {
+                Ok(report) => LevelUnsupported::check(level, [report]).map_err(MembershipError::from),
+                Err(cause) => {
+                    Err(MembershipError::Unreachable { name: member.name.clone(), cause: cause.to_string() })
+                }
+            };
             checked.inspect_err(|_| pool.retain(|other| other != *node))?;
         }
         self.check_keys_of_joining(nodes).await?;

@@ -67,7 +67,10 @@ pub enum MembershipError {
     /// The member is not at its new address, or still runs at its old one.
     #[error("{0}; nothing was changed")]
     Unverified(String),
-    /// The node to add lacks the cluster's level, or did not report its own.
+    /// The node to add did not report its level.
+    #[error("the leader must reach {name} on its peer port to check its cluster level: {cause}")]
+    Unreachable { name: String, cause: String },
+    /// The node to add lacks the cluster's level.
     #[error(transparent)]
     LevelUnsupported(#[from] LevelUnsupported),
     /// The node to add lacks encryption keys that the members use.

@@ -70,13 +70,12 @@ async fn the_peer_key_rotates_without_lost_connections_and_a_wrong_key_is_reject
         Node::new(&Binary::locate()?, scratch.path(), "stranger", with_file("--peer-key-file", &late)?)?;
     outsider.start()?;
     let shell = Shell::at(&cluster.endpoints())?;
-    let added = poll("the node with the wrong key to be added", TIMEOUT, async || {
-        match shell.text(&["cluster", "add", &outsider.api_url()]) {
-            Ok(_) => Polled::Ready(()),
-            Err(error) => Polled::NotYet(format!("{error:#}")),
-        }
+    let add = ["cluster", "add", &outsider.api_url()];
+    let refused = poll("the add to name the wrong key", TIMEOUT, async || match shell.text(&add) {
+        Err(error) if format!("{error:#}").contains("peer key") => Polled::Ready(()),
+        other => Polled::NotYet(format!("{other:?}")),
     });
-    added.await.with_context(|| outsider.describe())?;
+    refused.await.with_context(|| outsider.describe())?;
     let rejected = poll("both sides to count the wrong key", TIMEOUT, async || {
         let here = wrong_keys(&cluster, &outsider, "here").await;
         let mut there = Vec::new();
@@ -94,6 +93,12 @@ async fn the_peer_key_rotates_without_lost_connections_and_a_wrong_key_is_reject
 
     // It reloads the correct key without a restart.
     std::fs::write(&late, NEW)?;
+    let added =
+        poll("the node with the corrected key to be added", TIMEOUT, async || match shell.text(&add) {
+            Ok(_) => Polled::Ready(()),
+            Err(error) => Polled::NotYet(format!("{error:#}")),
+        });
+    added.await.with_context(|| outsider.describe())?;
     let joined = poll("the node with the corrected key to join", TIMEOUT, async || match view().await {
         Ok(reply) if reply.value()["phase"] == "serving" => Polled::Ready(()),
         other => Polled::NotYet(format!("{other:?}")),

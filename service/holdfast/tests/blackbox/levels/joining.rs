@@ -48,7 +48,8 @@ async fn a_node_whose_name_does_not_lead_to_it_yet_is_added_by_its_ip_address() 
         let request = raw_request("POST", format!("/v1/cluster/members{query}")).json(&body);
         exchange(cluster.nodes()[0].addresses().api, &request.bytes()).await
     };
-    add("").await?.rejected(400, "invalid-field");
+    let problem = add("").await?.rejected(400, "invalid-field");
+    ensure!(problem["detail"].to_string().contains(&peer), "{problem}");
     add(&format!("?ip={ip}")).await?.expect(200);
     cluster.wait_node_serving(node).await
 }
