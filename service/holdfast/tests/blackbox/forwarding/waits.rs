@@ -1,5 +1,7 @@
 //! What a wait costs while its request is repeated, and what it leaves behind when its node fails.
 
+use std::time::Duration;
+
 use anyhow::{Result, ensure};
 use holdfast_tests::harness::openapi::send;
 use holdfast_tests::harness::{Cluster, Polled, poll};
@@ -62,7 +64,9 @@ async fn a_claim_that_cannot_be_resumed_leaves_its_queue_after_its_node_has_died
         let NodeApi { http, url } = NodeApi::of(&cluster, node);
         api.create_session(&format!("s{node}"), &json!({ "ttl_ms": LONG_MS })).await?;
         let body = json!({ "session": format!("s{node}"), "wait_ms": LONG_MS });
-        waits.push(tokio::spawn(http.post(format!("{url}{LOCKS}/a/claims")).json(&body).send()));
+        let request =
+            http.post(format!("{url}{LOCKS}/a/claims")).json(&body).timeout(Duration::from_millis(LONG_MS));
+        waits.push(tokio::spawn(request.send()));
         wait_for_waiting_requests(&cluster, leader, count).await?;
     }
 

@@ -32,7 +32,7 @@ const SEED: u64 = 20_260_302;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow: make test-all"]
 async fn one_of_two_concurrent_changes_wins_and_a_lagging_learner_is_not_promoted() -> Result<()> {
-    let mut cluster = Cluster::launch(3, &NodeOptions::default()).await?;
+    let mut cluster = Cluster::launch(3, &NodeOptions::default().with_level_max(1)).await?;
     let result = race(&mut cluster).await;
     result.map_err(|error| cluster.explain(error))
 }
@@ -66,7 +66,7 @@ async fn two_at_once(admin: &MembershipAdmin, pair: u64) -> Result<()> {
     let (_, view) = admin.leader().await?;
     let expected = view.membership_log_id.clone().context("there is a membership")?;
     let members = view.members.len();
-    // No node listens there: a learner need not respond to be added.
+    // No node listens there: at level 1, a learner need not respond to be added.
     let absent = |number: u64| {
         let mut own = view.clone();
         own.this_node.id = NodeId(0xa000 + 2 * pair + number);

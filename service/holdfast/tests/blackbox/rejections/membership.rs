@@ -14,7 +14,7 @@ struct MembershipFixture {
 
 impl MembershipFixture {
     async fn waiting(count: usize) -> Self {
-        let cluster = Cluster::launch(count, &NodeOptions::default()).await;
+        let cluster = Cluster::launch(count, &NodeOptions::default().with_level_max(1)).await;
         Self { cluster: cluster.unwrap_or_else(|error| panic!("{error:#}")) }
     }
 
@@ -152,7 +152,7 @@ async fn a_membership_change_needs_the_current_membership_and_never_loses_the_qu
     }
     assert_eq!(nodes.membership(0).await, first, "refused steps changed the membership");
 
-    // A member that does not respond can be added, but never promoted.
+    // At level 1, a member that does not respond can be added, but never promoted.
     let absent = json!({
         "id": absent_id, "name": "absent", "api": "127.0.0.1:1", "peer": "127.0.0.1:1", "gossip": "127.0.0.1:1",
         "role": "voter", "expected_membership_log_id": first,

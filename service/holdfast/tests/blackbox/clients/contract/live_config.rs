@@ -37,8 +37,14 @@ pub(super) async fn publish(case: &ContractCase, color: &str) -> Result<u64> {
 async fn roll_out(case: &ContractCase, color: &str) -> Result<u64> {
     let revision = create_release(case, color).await?;
     let rollout = json!({ "prefix": case.below("app/"), "steps": [{ "percent": 50 }], "pause_ms": LONG_MS });
-    case.api(Method::POST, "rollout", rollout).await?;
-    Ok(revision)
+    // The report that withdraws the previous one may still be on its way.
+    poll("the rollout to start", EVENT_TIMEOUT, async || {
+        match case.api(Method::POST, "rollout", rollout.clone()).await {
+            Ok(_) => Polled::Ready(revision),
+            Err(error) => Polled::NotYet(format!("{error:#}")),
+        }
+    })
+    .await
 }
 
 /// Returns the config of such a release.
