@@ -62,7 +62,7 @@ def test_ecosystem(only_changed: bool) -> bool:
         return True
     for _, stamp in due:
         stamp.unlink(missing_ok=True)
-    tests = [test for test in list_tests() if any(group.has(test) for group, _ in due)]
+    tests = [test for test in list_tests("short") if any(group.has(test) for group, _ in due)]
     install_tools(tests)
     results = run_tests(tests, "short")
     for group, stamp in due:
