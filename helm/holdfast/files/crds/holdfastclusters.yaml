@@ -193,8 +193,8 @@ spec:
                 type: object
               encryption:
                 description: |-
-                  Encryption of the members' data. Adding it restarts the members one at a time, and
-                  raises the cluster level to 5. It cannot be removed.
+                  Encryption of the members' data. Adding it restarts the members one at a time.
+                  It cannot be removed.
                 nullable: true
                 properties:
                   keyFile:
@@ -235,7 +235,7 @@ spec:
                 properties:
                   enabled:
                     default: false
-                    description: Serves the API. This raises the cluster level, after which the cluster cannot run older versions.
+                    description: Serves the API.
                     type: boolean
                   namespace:
                     default: default
@@ -310,6 +310,15 @@ spec:
                   the `app.kubernetes.io/` labels `name`, `instance` and `managed-by` are reserved.
                 maxProperties: 64
                 type: object
+              level:
+                description: |-
+                  Finalizes an upgrade: the operator raises the cluster level to at least this, once all members
+                  support it. Older images then cannot run. The condition `LevelAvailable` shows when it is due.
+                format: int32
+                maximum: 255.0
+                minimum: 1.0
+                nullable: true
+                type: integer
               log:
                 default:
                   format: Json
@@ -692,7 +701,7 @@ spec:
               retention:
                 description: |-
                   How long earlier versions of keys are kept, in the namespaces that do not set
-                  their own retention. It applies without a restart, and may raise the cluster level.
+                  their own retention. It applies without a restart.
                 nullable: true
                 properties:
                   ageSeconds:
@@ -1244,7 +1253,7 @@ spec:
                     type: boolean
                   enabled:
                     default: false
-                    description: Serves the API. This raises the cluster level, after which the cluster cannot run older versions.
+                    description: Serves the API.
                     type: boolean
                   namespace:
                     default: zookeeper
@@ -1438,6 +1447,10 @@ spec:
                   - `KeyMissing` (False): The Secret or a member's file lacks a key that is in
                     use, or is invalid.
                   - `NotObserved` (Unknown): No member reports its keys.
+
+                  `LevelAvailable`: Present only while it is True.
+                  - `UpgradeNotFinalized` (True): Every member supports a higher cluster level.
+                    Set `spec.level` once you need no way back to the older image.
 
                   `VariablesIgnored`: Present only while it is True.
                   - `Restored` (True): `HOLDFAST_FOUND_` variables have no effect on a cluster
