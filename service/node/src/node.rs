@@ -255,20 +255,17 @@ impl Node {
             );
         }
         // Raft stops when its storage fails, and the storage has the better reason.
-        let (exit, reason) = match self.service.raft.storage_failure() {
-            Some(ClassifiedError { kind, message: reason, .. }) => match kind {
-                FailureKind::Damaged => (ExitReason::DataDamaged, reason),
-                FailureKind::Newer => (ExitReason::DataNewer, reason),
-                FailureKind::KeyMissing => (ExitReason::KeyMissing, format!("{reason}; {KEY_ADVICE}")),
-                FailureKind::Nothing => (ExitReason::StorageFailed, reason),
-            },
-            None => (ExitReason::ConsensusStopped, stopped),
-        };
-        Fatal::new(exit, format!("node stopped on a fatal error: {reason}"))
+        match self.service.raft.storage_failure() {
+            Some(error) => storage_failed(error),
+            None => stopped_by(ExitReason::ConsensusStopped, &stopped),
+        }
     }
 
     /// Stops gracefully: becomes unready, transfers the leadership, rejects new requests, and lets those in flight finish.
-    pub async fn stop(mut self) {
+    ///
+    /// # Errors
+    /// As for [`Self::end`].
+    pub async fn stop(mut self) -> Result<(), Fatal> {
         self.control.advance(DrainStage::TransferringLeadership);
         if self.service.raft.status().membership.members.len() > 1 {
             self.transfer_leadership().await;
@@ -279,7 +276,7 @@ impl Node {
         self.close_front_ends();
         // A forwarded request needs its peer connection until the response.
         let _ = tokio::time::timeout(IN_FLIGHT_TIMEOUT, self.join_front_ends()).await;
-        self.end().await;
+        self.end().await
     }
 
     fn close_front_ends(&self) {
@@ -304,7 +301,10 @@ impl Node {
     }
 
     /// Stops without a leadership transfer or a grace period.
-    pub async fn end(&mut self) {
+    ///
+    /// # Errors
+    /// The last check of the Raft log's files has failed, which is also logged. The node has stopped all the same.
+    pub async fn end(&mut self) -> Result<(), Fatal> {
         self.close_front_ends();
         self.stop_peers.cancel();
         self.service.peers.close().await;
@@ -321,8 +321,24 @@ impl Node {
         self.service.raft.stop_waiting_for_space();
         self.service.raft.flush().await;
         self.service.audit.flush().await;
-        self.service.raft.check_log_files().await;
+        self.service.raft.check_log_files().await.map_err(|error| {
+            tracing::error!(%error, "the last check of the Raft log failed");
+            storage_failed(error)
+        })
     }
+}
+
+fn storage_failed(ClassifiedError { kind, message, .. }: ClassifiedError) -> Fatal {
+    match kind {
+        FailureKind::Damaged => stopped_by(ExitReason::DataDamaged, &message),
+        FailureKind::Newer => stopped_by(ExitReason::DataNewer, &message),
+        FailureKind::KeyMissing => stopped_by(ExitReason::KeyMissing, &format!("{message}; {KEY_ADVICE}")),
+        FailureKind::Nothing => stopped_by(ExitReason::StorageFailed, &message),
+    }
+}
+
+fn stopped_by(exit: ExitReason, reason: &str) -> Fatal {
+    Fatal::new(exit, format!("node stopped on a fatal error: {reason}"))
 }
 
 /// The bound sockets on which a node talks to other nodes.

@@ -608,16 +608,18 @@ impl Handle {
     }
 
     /// Checks the log's files a last time, while the content of a lost one can still be saved from memory.
-    pub async fn check_log_files(&self) {
-        if self.storage_failure().is_some() {
-            return;
+    ///
+    /// # Errors
+    /// What this check has found. A log that has failed before is left untouched.
+    pub async fn check_log_files(&self) -> Result<(), ClassifiedError> {
+        let failure = self.inner.log.sticky_error();
+        if failure.error().is_some() {
+            return Ok(());
         }
         let handle = self.clone();
         // A failure is sticky.
         let _ = tokio::task::spawn_blocking(move || handle.databases().0.recheck_files()).await;
-        if let Some(error) = self.storage_failure() {
-            tracing::error!(%error, "the last check of the Raft log failed");
-        }
+        failure.error().map_or(Ok(()), |error| Err(ClassifiedError::of(error)))
     }
 
     /// Makes the state durable, so that the next start replays fewer entries.

@@ -290,9 +290,9 @@ async fn serve(host: HostId, config: NodeConfig, stop: CancellationToken) -> Res
     let mut node = server::start(Listeners::bind(&config)?, config).await?;
     NODES.lock().expect("a panic ends the process").insert(node.service().node_id(), host);
     let Some(fatal) = stop.run_until_cancelled(node.failed()).await else {
-        node.stop().await;
-        return Ok(());
+        return node.stop().await;
     };
-    node.end().await;
+    // The first failure decides the exit code.
+    let _ = node.end().await;
     Err(fatal)
 }

@@ -87,12 +87,13 @@ pub(super) async fn run(args: ServeArgs) -> Result<(), Fatal> {
     match failed {
         None => {
             tracing::info!("stopping");
-            node.stop().await;
+            node.stop().await?;
             tracing::info!("stopped");
             Ok(())
         }
         Some(fatal) => {
-            node.end().await;
+            // The first failure decides the exit code.
+            let _ = node.end().await;
             Err(fatal)
         }
     }

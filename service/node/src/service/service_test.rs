@@ -95,7 +95,7 @@ async fn a_lock_is_acquired_and_guards_a_write_without_a_front_end() {
         service.read(&admin, ReadMode::Linearizable, GetConfig { namespace, key, at: None }).await.unwrap();
     assert_eq!(read.value.value, "by the second");
     assert_eq!(service.waits.count(), 0);
-    node.stop().await;
+    node.stop().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -143,5 +143,5 @@ async fn no_write_that_races_with_a_schema_is_stored_unvalidated() {
         assert_eq!(put(format!("{round}/retried"), "text", keyed(round)).await, Ok(first));
         assert!(put(format!("{round}/port"), "8080", None).await.is_ok());
     }
-    node.stop().await;
+    node.stop().await.unwrap();
 }

@@ -11,6 +11,8 @@ use crate::Handle;
 
 const CHECK_PERIOD: Duration = Duration::from_secs(1);
 const TIGHT_CHECK_PERIOD: Duration = Duration::from_millis(100);
+/// The interval at which the whole write-ahead log is read. The checks in between read only its new records.
+const REREAD_PERIOD: Duration = Duration::from_secs(10);
 /// When space is tight, the memtables and the log since the last snapshot each get this part of it.
 const SPARE_SHARE: u64 = 8;
 /// They get at least this much.
@@ -31,10 +33,24 @@ impl Handle {
         let mut flush: Option<JoinHandle<()>> = None;
         let mut flushed_at = Instant::now();
         let mut flushed_index = None;
+        let mut reread_at = Instant::now();
         loop {
+            let is_reread_due = REREAD_PERIOD <= reread_at.elapsed();
+            if is_reread_due {
+                reread_at = Instant::now();
+            }
             let handle = self.clone();
+            let measure = move || {
+                let log = handle.databases().0;
+                if is_reread_due {
+                    log.recheck_files();
+                } else {
+                    log.check_files();
+                }
+                handle.measure_space()
+            };
             // The task fails only while the node exits.
-            let Ok(unflushed) = spawn_blocking(move || handle.measure_space()).await else { return };
+            let Ok(unflushed) = spawn_blocking(measure).await else { return };
             let space = self.inner.data.space();
             // Small files are small steps for a compaction. And a delete, however small, frees nothing until it is flushed.
             let is_due = (space.is_tight && portion(&space) <= unflushed)
@@ -59,7 +75,6 @@ impl Handle {
     fn measure_space(&self) -> u64 {
         let data = &self.inner.data;
         let (log, state) = self.databases();
-        log.check_files();
         let before = data.space();
         if before.is_tight {
             self.snapshots().release_replaced_files();

@@ -1,12 +1,13 @@
-//! Detects that another program has deleted or truncated a file of the open log. RocksDB would not notice, and would keep
+//! Detects that another program has deleted or changed a file of the open log. RocksDB would not notice, and would keep
 //! writing to a file that no later start can read.
 
 use std::fs::{self, File};
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind};
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;
 
 use rocksdb::WriteBatch;
+use rustix::io::Errno;
 
 use super::LogDb;
 use crate::sticky_error::StorageError;
@@ -45,13 +46,13 @@ impl LogDb {
         if written.is_ok() {
             self.flush_memtable();
         }
-        let detail = "another program deleted, truncated or replaced its write-ahead log (*.log); the content was \
+        let detail = "another program deleted, changed or replaced its write-ahead log (*.log); the content was \
                       saved from memory; keep log rotation and cleanup jobs out of the data directory, then \
                       restart the node";
         log.sticky_error.fail(StorageError::failed(
             "keep writing the Raft log",
             &log.path,
-            &std::io::Error::other(detail),
+            &io::Error::other(detail),
         ));
     }
 
@@ -61,16 +62,28 @@ impl LogDb {
         self.check_files();
     }
 
-    /// Returns whether the newest write-ahead log has all that was synced to it. An I/O error proves nothing.
+    /// Returns whether the newest write-ahead log has all that was synced to it. One that cannot be read has not.
+    ///
+    /// A lack of descriptors says nothing about the file, so the next check goes on where the last one ended.
     pub(super) fn is_wal_whole(&self) -> bool {
+        self.follow_wal().unwrap_or_else(|error| {
+            matches!(Errno::from_io_error(&error), Some(Errno::MFILE | Errno::NFILE | Errno::NOMEM))
+        })
+    }
+
+    fn follow_wal(&self) -> io::Result<bool> {
         let log = &self.log;
         let mut seen = log.seen_wal.lock();
         // In this order, so that a concurrent switch to the next file only lowers what is expected.
         let synced = log.watermark().sequence();
-        let Ok(mut logs) = wal_check::write_ahead_logs(&log.path) else { return true };
+        let mut logs = match wal_check::write_ahead_logs(&log.path) {
+            Ok(logs) => logs,
+            Err(WalError::Io { source, .. }) => return Err(source),
+            Err(WalError::Damaged { .. }) => return Ok(false),
+        };
         let start = log.wal_start.load(Ordering::SeqCst);
-        let Some((number, path)) = logs.pop() else { return false };
-        File::open(path).and_then(|file| seen.follow(number, file, start, synced)).unwrap_or(true)
+        let Some((number, path)) = logs.pop() else { return Ok(false) };
+        seen.follow(number, File::open(path)?, start, synced)
     }
 
     /// Returns a file that cannot be recreated from memory, and that is missing or shorter than RocksDB wrote it.

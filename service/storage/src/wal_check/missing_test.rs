@@ -239,6 +239,20 @@ fn the_last_check_saves_a_record_that_was_overwritten_after_its_first_check() {
 }
 
 #[test]
+fn an_open_log_saves_the_rows_of_a_write_ahead_log_that_it_cannot_read() {
+    let (_dir, path, db) = new_log();
+    append(&db);
+    let wal = wal_of(&path);
+    fs::remove_file(&wal).unwrap();
+    // Even root cannot open a link to itself.
+    std::os::unix::fs::symlink(&wal, &wal).unwrap();
+    db.check_files();
+    assert!(db.sticky_error().error().is_some());
+    drop(db);
+    assert_eq!(LogDb::open(&path, ROW, &Keys::default()).unwrap().bounds().last, Some(0));
+}
+
+#[test]
 fn an_open_log_replaces_an_unused_write_ahead_log_and_its_watermark() {
     let (_dir, path, db) = new_log();
     append(&db);

@@ -70,7 +70,7 @@ pub(super) struct DevArgs {
     /// last start
     #[arg(long)]
     secure: bool,
-    /// What to print once the cluster serves: table for people, or json for one line with the
+    /// Output format once the cluster serves: table for people, or json for one line with the
     /// `endpoint` for clients and the addresses of the `nodes`
     #[arg(short, long, value_name = "FORMAT", value_enum, default_value_t = Format::Table, hide_possible_values = true)]
     output: Format,
@@ -112,10 +112,10 @@ pub(super) async fn run(args: DevArgs) -> Result<(), Fatal> {
         fatal = any_failed(&nodes) => Err(fatal),
         Err(fatal) = serve(&configs, &nodes, &data_dir, files, args.output) => Err(fatal),
     };
-    join_all(nodes.iter_mut().map(Node::end)).await;
+    let ended = join_all(nodes.iter_mut().map(Node::end)).await;
     drop(nodes);
     data_dir.clean_up();
-    outcome
+    outcome.and(ended.into_iter().collect())
 }
 
 /// Waits until standard input is closed. It has a thread of its own, because the runtime would wait for a blocked read at exit.
@@ -257,7 +257,8 @@ async fn start_all(
             Ok(node) => nodes.push(node),
             Err(fatal) => {
                 for node in nodes.iter_mut().rev() {
-                    node.end().await;
+                    // The first failure decides the exit code.
+                    let _ = node.end().await;
                 }
                 return Err(Fatal::new(fatal.exit, format!("node {}: {}", config.name, fatal.reason)));
             }

@@ -39,7 +39,7 @@ impl NodePorts {
     }
 }
 
-/// Binds the ports of all nodes, and returns their settings and sockets. A picked port stays bound, so nobody else can take it.
+/// Binds the ports of all nodes, and returns their settings and sockets. A picked port stays bound, so no other process can take it.
 pub(super) fn bind(
     args: &DevArgs,
     configure: impl Fn(u16, NodePorts) -> Result<NodeConfig, Fatal>,

@@ -4,6 +4,7 @@
 //! The node is the only voter, so that no other member can hide a loss by repairing it.
 
 use std::fs;
+use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
@@ -315,9 +316,21 @@ async fn a_stopping_node_saves_a_write_ahead_log_that_was_just_cut() -> Result<(
     Harm::CutTo(wal.metadata()?.len() / 2).apply(&wal)?;
     voter.cluster.node_mut(0).terminate()?;
     voter.cluster.node_mut(0).resume()?;
-    voter.cluster.node_mut(0).wait_exit(TIMEOUT).await?;
+    voter.exit_message(STORAGE_FAILED).await?;
     ensure!(!voter.refuses().await?, "{}", voter.last_line());
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs an optimized server: make test-all"]
+async fn a_running_node_saves_records_that_are_overwritten_after_their_check() -> Result<()> {
+    let mut voter = Voter::used().await?;
+    // After two checks, the next one begins at the last record.
+    tokio::time::sleep(Duration::from_millis(2_500)).await;
+    fs::File::options().write(true).open(voter.wal()?)?.write_all_at(b"not a record", 10)?;
+    voter.exit_message(STORAGE_FAILED).await?;
+    voter.restart().await?;
+    voter.check_nothing_is_lost().await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
