@@ -78,7 +78,8 @@ pub struct StandbyView {
     /// clock. Absent until it has caught up once.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub complete_as_of: Option<String>,
-    /// Time since then, or else since its start.
+    /// Time since then. Without that time, it counts from the start of a new standby, and from 1970 if the standby
+    /// started with data of an unknown age.
     pub lag_ms: u64,
     /// Why it does not follow: `unreachable`, `denied`, `primary-too-old`, `no-quorum`, `other-cluster`, `diverged`,
     /// `level-unsupported`, `encryption-key-missing`, `invalid-response`, `disk-full`, `state-differs` or `loading`.

@@ -18,8 +18,10 @@ pub(crate) fn describe(standby: &StandbyView) -> String {
 
 /// Lists what keeps a standby from following.
 pub fn problems(standby: &StandbyView) -> Vec<String> {
-    let lag = (LAG_MS_MAX <= standby.lag_ms)
-        .then(|| format!("the standby lags by {}", duration::brief(standby.lag_ms)));
+    let lag = (LAG_MS_MAX <= standby.lag_ms).then(|| match standby.complete_as_of {
+        Some(_) => format!("the standby lags by {}", duration::brief(standby.lag_ms)),
+        None => "the standby lags by an unknown time".to_owned(),
+    });
     let cause = standby
         .cause
         .iter()

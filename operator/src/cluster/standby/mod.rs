@@ -39,7 +39,10 @@ impl Standby<'_> {
 
     /// Describes why it does not follow.
     pub(crate) fn problem(&self) -> String {
-        let lag = || format!("it lags by {} s", self.progress.lag_ms / 1_000);
+        let lag = || match self.progress.complete_as_of {
+            Some(_) => format!("it lags by {} s", self.progress.lag_ms / 1_000),
+            None => "it has not caught up yet".to_owned(),
+        };
         format!("{}: {}", self.view.name, self.progress.detail.clone().unwrap_or_else(lag))
     }
 }

@@ -32,6 +32,8 @@ struct Progress {
     complete_as_of: Option<Timestamp>,
     /// The same on the monotonic clock, unless it is from an earlier process.
     complete_at: Option<Instant>,
+    /// It started with data. Without `complete_as_of`, that data may be of any age.
+    is_resumed: bool,
     problem: Option<Problem>,
 }
 
@@ -44,9 +46,11 @@ impl Default for Following {
 impl Following {
     pub(crate) fn view(&self) -> StandbyView {
         let progress = self.progress.borrow();
+        let age = |time| Timestamp::now().duration_since(time).try_into().unwrap_or_default();
         let lag = match (progress.complete_at, progress.complete_as_of) {
             (Some(at), _) => at.elapsed(),
-            (None, Some(time)) => Timestamp::now().duration_since(time).try_into().unwrap_or_default(),
+            (None, Some(time)) => age(time),
+            (None, None) if progress.is_resumed => age(Timestamp::UNIX_EPOCH),
             (None, None) => self.started.elapsed(),
         };
         let mut view = StandbyView::default();

@@ -77,12 +77,16 @@ pub(crate) async fn follow(service: Arc<Service>, config: StandbyConfig) {
 impl Follower {
     /// Publishes the stored time, once the state has all that the log has.
     async fn resume(&self) {
+        let is_resumed = self.service.raft.last_entry().is_some();
         // If this fails, Raft has stopped, and so does the node.
         if self.service.raft.apply_own_log().await.is_err() {
             return;
         }
         let time = self.marker.complete_as_of.and_then(|unix_ms| Timestamp::from_millisecond(unix_ms).ok());
-        self.service.following.progress.send_modify(|progress| progress.complete_as_of = time);
+        self.service.following.progress.send_modify(|progress| {
+            progress.complete_as_of = time;
+            progress.is_resumed = is_resumed;
+        });
     }
 
     /// Follows through one endpoint until that fails. The connection is new, so that a load balancer can choose another member.

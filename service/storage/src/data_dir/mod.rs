@@ -242,6 +242,9 @@ impl DataDir {
         // A killed process may have replaced the identity or the state pointer without the sync that follows.
         durable::sync_dir(root).map_err(|source| io_error("sync", root, source))?;
         dir.remove_leftovers()?;
+        if dir.is_standby {
+            StandbyMarker::forget_unproven_time(root)?;
+        }
         Ok(dir)
     }
 

@@ -2,8 +2,9 @@
 
 use std::path::Path;
 
-use super::{DataDir, OpenError, read, write};
+use super::{DataDir, LOG, OpenError, io_error, read, write};
 use crate::record::RecordKind;
+use crate::watermark::Watermark;
 
 const STANDBY: &str = "STANDBY";
 const STANDBY_RECORD: RecordKind = RecordKind { what: "standby marker", version: 1 };
@@ -65,6 +66,19 @@ impl StandbyMarker {
             return Ok(());
         }
         Self { complete_as_of: None, ..Self::read(root)? }.write(root)
+    }
+
+    /// Forgets that time unless the watermark can show that the log has lost nothing. This must precede opening the log,
+    /// which writes a new watermark.
+    pub(super) fn forget_unproven_time(root: &Path) -> Result<(), OpenError> {
+        // An unreadable marker claims no time.
+        if !Self::read(root).is_ok_and(|marker| marker.complete_as_of.is_some()) {
+            return Ok(());
+        }
+        let log = root.join(LOG);
+        let synced =
+            Watermark::read(&log).map_err(|source| io_error("read", &Watermark::path(&log), source))?;
+        if synced == 0 { Self::forget_time(root) } else { Ok(()) }
     }
 
     fn read(root: &Path) -> Result<Self, OpenError> {

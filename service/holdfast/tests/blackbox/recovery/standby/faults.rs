@@ -358,3 +358,28 @@ async fn a_repaired_standby_is_not_complete_until_it_has_caught_up_again() -> Re
     wait_caught_up(&near).await?;
     wait_value(&near, "key", "kept").await
 }
+
+#[tokio::test]
+async fn a_standby_that_cannot_prove_its_log_whole_has_an_unknown_lag() -> Result<()> {
+    const YEAR_MS: u64 = 365 * 86_400_000;
+    let (mut primary, mut standby) = following().await?;
+    let near = client(&standby)?;
+    wait_caught_up(&near).await?;
+    primary.node_mut(0).kill()?;
+    let node = standby.node_mut(0);
+    node.stop().await?;
+    std::fs::remove_file(node.data_dir().join("log.synced"))?;
+    // The second start finds the new file that the first has written.
+    for _ in 0..2 {
+        node.start()?;
+        let view = wait_status(&near, "a failed poll", |view| view.cause.is_some()).await?;
+        ensure!(view.complete_as_of.is_none() && YEAR_MS < view.lag_ms, "{view:?}");
+        node.kill()?;
+    }
+
+    node.start()?;
+    primary.node_mut(0).start()?;
+    wait_caught_up(&near).await?;
+    ensure!(status(&near).await?.lag_ms < YEAR_MS);
+    Ok(())
+}
