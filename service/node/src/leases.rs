@@ -29,6 +29,8 @@ use crate::watch::{Feed, TreeFeed};
 const CHECK_PERIOD: Duration = Duration::from_millis(100);
 /// A reading that is later than this was stalled, and so were the keepalives: all deadlines move by the stall.
 const STALL_MIN: Duration = Duration::from_millis(200);
+/// A shorter stall is usual on a busy machine, and costs neither a session nor the leadership.
+const STALL_WARNING_MIN: Duration = Duration::from_secs(1);
 /// The longest pause that a large expiry leaves to clients. It delays the next expiry, for which a lock may be waiting.
 const EXPIRY_PAUSE_MAX: Duration = Duration::from_millis(50);
 /// An idle leader moves the replicated clock this often, for the records that age by it.
@@ -415,10 +417,13 @@ impl Leases {
             let mut current = self.current();
             if current.leadership.is_some() {
                 current.deadlines.stall(stall_ms);
-                tracing::warn!(
-                    stall_ms,
-                    "leader was stalled; extending all session deadlines by the length of the stall"
-                );
+                let message =
+                    "leader was stalled; extending all session deadlines by the length of the stall";
+                if late < STALL_WARNING_MIN {
+                    tracing::info!(stall_ms, "{message}");
+                } else {
+                    tracing::warn!(stall_ms, "{message}");
+                }
             }
         }
     }
