@@ -32,11 +32,19 @@ impl Handle {
     pub async fn raise_level_after_upgrade(self, level_max: Level) {
         let limit = level_max.min(RELEASED_LEVEL);
         let mut status = self.watch_status();
+        let mut has_warned = false;
         while status.wait_for(|status| status.leading.is_some()).await.is_ok() && self.cluster_level() < limit
         {
             let raising = async { self.raise_level(self.level_of_all_members().await?.min(limit)).await };
             if let Err(error) = Box::pin(raising).await {
                 tracing::debug!(%error, "failed to raise the cluster level; retrying");
+            }
+            if !has_warned
+                && let Err(why) = Box::pin(self.require_level(limit)).await
+                && !why.lacking.is_empty()
+            {
+                tracing::warn!(reason = %why, "the features of higher cluster levels are not available yet");
+                has_warned = true;
             }
             tokio::time::sleep(RAISE_PAUSE).await;
         }
