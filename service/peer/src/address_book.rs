@@ -22,7 +22,7 @@ pub enum AddressSource {
     Gossip,
     /// The peer connected from that host. Behind NAT or a proxy, it does not listen there.
     Inbound,
-    /// Another member, or whoever adds the peer, reaches it there.
+    /// Another member, or the caller that adds the peer, reaches it there.
     Reported,
 }
 

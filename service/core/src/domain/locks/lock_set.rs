@@ -19,6 +19,13 @@ use crate::domain::{
 use crate::limits::{HOLDERS_SHOWN_MAX, LOCK_SET_MAX};
 use crate::{FencingToken, LockName, Revision};
 
+impl Claim {
+    pub(super) fn is_set_asked_by(&self, acquire: &AcquireSet) -> bool {
+        self.session == acquire.session
+            && matches!(&self.target, ClaimTarget::Set(locks) if *locks == acquire.locks)
+    }
+}
+
 impl<T: Tables> Entry<'_, '_, T> {
     /// Acquires all locks of a set or queues for all of them. If the set already exists, returns
     /// its status.
@@ -38,7 +45,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         // A retry is recognized before the capacity checks, which its first attempt may have exhausted.
         match known(self.rows, &set_ref)? {
             Some(KnownClaim::Live(set)) => {
-                return if set.session == *session && set.target == ClaimTarget::Set(locks.clone()) {
+                return if set.is_set_asked_by(acquire) {
                     self.status_of_set(&set_ref, &set, locks).map(Ok)
                 } else {
                     Ok(Err(Rejection::ClaimConflict))

@@ -1,6 +1,6 @@
 //! Recognizes the repeated request of a waiter, which needs no log entry.
 
-use super::claim::{self, ClaimTarget};
+use super::claim;
 use crate::domain::tables::{key, record};
 use crate::domain::{ClaimRef, Command, Fault, LockCommand, Table, Tables, View};
 
@@ -21,10 +21,7 @@ impl<T: Tables> View<'_, T> {
             }
             Command::AcquireSet(set) => {
                 let set_ref = ClaimRef::lock_set(set.namespace.clone(), set.claim.clone());
-                claim::live(tables, &set_ref)?.is_some_and(|claim| {
-                    claim.session == set.session
-                        && matches!(&claim.target, ClaimTarget::Set(locks) if *locks == set.locks)
-                })
+                claim::live(tables, &set_ref)?.is_some_and(|claim| claim.is_set_asked_by(set))
             }
             _ => false,
         })
