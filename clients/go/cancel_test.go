@@ -148,14 +148,7 @@ func TestAPanicDuringAnAcquireLeavesNoSessionRenewed(t *testing.T) {
 func TestAReleaseIsRepeatedAfterAnyError(t *testing.T) {
 	t.Parallel()
 	s := newLeaseServer(t)
-	var denied atomic.Bool
-	s.onClaim = func(w http.ResponseWriter, r *http.Request) bool {
-		deny := r.Method == http.MethodDelete && !denied.Swap(true)
-		if deny {
-			reject(403, "forbidden", "no", false)(w, r)
-		}
-		return deny
-	}
+	s.rejectFirstRelease(403, "forbidden")
 	lock := must(s.Lock(testContext(t), "a", newSession(testContext(t), s.Client)))
 	wantError(t, lock.Release(), ErrForbidden)
 	eventually(t, func() bool { return len(s.deleted) > 0 })

@@ -199,17 +199,21 @@ func TestTheLeaseOfAWaiterStartsAtTheKeepaliveAfterItsGrant(t *testing.T) {
 	wantError(t, lock.Context().Err(), context.Canceled)
 }
 
-func TestAFailedReleaseInASharedSessionIsRepeated(t *testing.T) {
-	t.Parallel()
-	s := newLeaseServer(t)
+func (s *leaseServer) rejectFirstRelease(status int, code string) {
 	var denied atomic.Bool
 	s.onClaim = func(w http.ResponseWriter, r *http.Request) bool {
 		deny := r.Method == http.MethodDelete && !denied.Swap(true)
 		if deny {
-			reject(401, "unauthenticated", "no", false)(w, r)
+			reject(status, code, "no", false)(w, r)
 		}
 		return deny
 	}
+}
+
+func TestAFailedReleaseInASharedSessionIsRepeated(t *testing.T) {
+	t.Parallel()
+	s := newLeaseServer(t)
+	s.rejectFirstRelease(401, "unauthenticated")
 	session := must(s.NewSession(testContext(t), SessionOptions{}))
 	lock := must(s.Lock(testContext(t), "a", InSession(session)))
 	wantError(t, lock.Release(), ErrUnauthenticated)

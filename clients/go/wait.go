@@ -12,6 +12,9 @@ import (
 // that waits.
 const callWaitMax = 5 * time.Second
 
+// firstWaitMax is the longest wait of the first of several calls, so that a frozen node does not delay a free lock for long.
+const firstWaitMax = time.Second
+
 func (a acquisition) hasTime() bool { return !a.limited || time.Until(a.waitEnd) > 0 }
 
 // put makes one call of a wait. All have the same claim id, which keeps the claim's place.
@@ -31,10 +34,15 @@ func (a acquisition) request(c *claim) request {
 	r := request{method: http.MethodPut, path: c.path, header: jsonHeader(), hedge: overdueAfter, continues: c.mayExist}
 	fields := map[string]any{"session": c.session.id}
 	if a.waits() {
-		r.waitEnd = time.Now().Add(min(callWaitMax, c.session.ttl/3))
-		isLast := a.limited && !r.waitEnd.Before(a.waitEnd)
-		if isLast {
+		now, longest := time.Now(), min(callWaitMax, c.session.ttl/3)
+		isLast := a.limited && !now.Add(longest).Before(a.waitEnd)
+		switch {
+		case isLast:
 			r.waitEnd = a.waitEnd
+		case c.mayExist:
+			r.waitEnd = now.Add(longest)
+		default:
+			r.waitEnd = now.Add(min(longest, firstWaitMax))
 		}
 		fields["keep_waiting"] = !isLast
 	}

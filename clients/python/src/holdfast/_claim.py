@@ -32,6 +32,8 @@ from ._write import write
 
 _WAIT_MAX = 5.0
 """The longest wait of one call. A longer wait repeats the call, and the claim keeps its position."""
+_FIRST_WAIT_MAX = 1.0
+"""The longest wait of the first of several calls, so that a frozen node does not delay a free lock for long."""
 _WAIT_MIN = 0.001
 _SESSION_ENDED = ("session-expired", "session-not-found")
 _TIMED_OUT = {"code": "wait-timeout", "status": 408, "applied": "no", "detail": "the lock was not acquired in time"}
@@ -261,6 +263,8 @@ class ClaimHolder(Holder):
     async def _put(self, until: float, wait_max: float) -> Reply:
         left = max(until - _clock.now(), _WAIT_MIN) if self._wait else 0
         is_last = left <= max(wait_max, _WAIT_MIN)
+        if not (is_last or self._may_exist):
+            wait_max = min(wait_max, _FIRST_WAIT_MAX)
         session = self.session or self._own_session
         owner = {"session": session.id} if session else {"ttl_ms": millis(self._ttl)}
         body = self._fields | owner | {"keep_waiting": not is_last}

@@ -21,6 +21,8 @@ import { claimFields, claimPath, describeTarget, type Target } from "./target.js
 
 /** The longest wait of one call. */
 const CALL_WAIT_MS = 5_000;
+/** The longest wait of the first of several calls, so that a frozen node does not delay a free lock for long. */
+const FIRST_WAIT_MS = 1_000;
 /** A call that has failed waits this long for the deletion of its claim, which then goes on without it. */
 const WITHDRAWAL_MS = 1_000;
 
@@ -157,13 +159,15 @@ export class ClaimRequest {
 
   /** One short call of a wait. Unless it may stay open, it only queues the claim and renews its session. */
   #putAndWait(hold: Schemas["HoldRequest"] | undefined, waitUntil: number, staysOpen: boolean): Promise<Reply> {
-    const waitMs = staysOpen ? Math.min(CALL_WAIT_MS, this.#plan.ttlMs / 3) : 0;
-    const endsAt = Math.min(now() + waitMs, waitUntil);
+    const longestMs = staysOpen ? Math.min(CALL_WAIT_MS, this.#plan.ttlMs / 3) : 0;
+    const isLast = waitUntil <= now() + longestMs;
+    const waitMs = this.#mayExist ? longestMs : Math.min(longestMs, FIRST_WAIT_MS);
+    const endsAt = isLast ? waitUntil : now() + waitMs;
     // The wait is never 0, because such a request neither renews the session nor ends the claim.
     const fields = (): object => ({
       ...hold,
       wait_ms: Math.max(Math.ceil(endsAt - now()), 1),
-      keep_waiting: endsAt < waitUntil,
+      keep_waiting: !isLast,
     });
     if (!staysOpen) {
       return this.#put(fields, { lane: "claims" });

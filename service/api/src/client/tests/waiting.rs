@@ -45,7 +45,7 @@ async fn a_wait_of_any_length_repeats_its_claim_in_short_calls() {
         let server = MockServer::start([queued(), queued(), granted()]).await;
         client(&[&server]).put_claim("default", "a", "mine", &waiting(ttl_ms, u64::MAX)).await.unwrap();
         assert_eq!(server.lines(), ["PUT /v1/namespaces/default/locks/a/claims/mine"; 3]);
-        for request in server.requests() {
+        for (request, wait_ms) in server.requests().into_iter().zip([1_000, wait_ms, wait_ms]) {
             assert_eq!(request.json(), json!({ "ttl_ms": ttl_ms, "wait_ms": wait_ms, "keep_waiting": true }));
         }
     }

@@ -78,7 +78,7 @@ async fn c4_a_wait_ends_at_its_limit_with_a_call_that_does_not_keep_waiting() ->
         let first = calls.first().context("there is one")?;
         let last = calls.last().context("there is one")?;
         ensure!(
-            first.wait_ms() <= 5_000 && first.body()["keep_waiting"] == true,
+            first.wait_ms() <= 1_000 && first.body()["keep_waiting"] == true,
             "the first call is {first:?}"
         );
         ensure!(last.wait_ms() < 5_000 && last.body()["keep_waiting"] != true, "the last call is {last:?}");
@@ -113,13 +113,14 @@ async fn c4_a_wait_leaves_its_queue_when_cancelled_and_outlasts_its_node() -> Re
         case.tap.reset();
         let grant_unseen = async {
             case.wait_for_queue(1).await?;
-            let frozen = waiting_requests(case, 1).await?[0].endpoint;
-            case.tap.on(at(frozen, ""), Action::Freeze);
+            let long =
+                case.tap.wait_for("a long call", 1, CLAIMS, |it| it.wait_ms() > 1_000).await?.remove(0);
+            case.tap.on(at(long.endpoint, ""), Action::Freeze);
             rival.release().await?;
-            case.tap.wait_request(at(1 - frozen, CLAIMS)).await
+            Ok((long.arrived_at, case.tap.wait_request(at(1 - long.endpoint, CLAIMS)).await?))
         };
-        let began = Instant::now();
-        let (granted, hedge) = during(case.call("lock", json!({ "wait_ms": LONG_MS })), grant_unseen).await?;
+        let (granted, (began, hedge)) =
+            during(case.call("lock", json!({ "wait_ms": LONG_MS })), grant_unseen).await?;
         case.expect_grant(&granted).await?;
         // The response is overdue after 6 s, and the attempt times out after 10 s.
         let hedged_after = hedge.arrived_at - began;
