@@ -20,7 +20,8 @@ pub const GUARD: &str = "Holdfast-Guard";
 /// Request header: the tool or person that manages the config item being written.
 pub const MANAGED_BY: &str = "Holdfast-Managed-By";
 /// Request header: the path as the client encoded it, without the query or a proxy's prefix. It lets the node
-/// undo a proxy's decoding of `%2F`, and reject a request whose path was changed in any other way.
+/// undo a proxy's decoding of `%2F` and merging of slashes, and reject a request whose path was changed in any
+/// other way.
 pub const PATH: &str = "Holdfast-Path";
 /// Request header: identifies one logical write, so that a retry returns the original response.
 pub const IDEMPOTENCY_KEY: &str = "Idempotency-Key";

@@ -16,9 +16,7 @@ pub(crate) fn restore<B>(request: &mut Request<B>) {
     let arrived = request.uri().path();
     let path = match request.headers().get(header::PATH) {
         Some(sent) => {
-            let is_same = |sent: &&str| {
-                !sent.contains(['?', '#']) && percent_decode_str(sent).eq(percent_decode_str(arrived))
-            };
+            let is_same = |sent: &&str| !sent.contains(['?', '#']) && simplified(sent) == simplified(arrived);
             sent.to_str().ok().filter(is_same).map(str::to_owned)
         }
         None => with_name_joined(arrived),
@@ -31,6 +29,13 @@ pub(crate) fn restore<B>(request: &mut Request<B>) {
         *request.uri_mut() = uri;
         request.headers_mut().remove(header::PATH);
     }
+}
+
+/// Decodes a path and merges its slashes, as a proxy may. It keeps `..`, with which a header could lead around the proxy's rules.
+fn simplified(path: &str) -> Vec<u8> {
+    let mut bytes: Vec<u8> = percent_decode_str(path).collect();
+    bytes.dedup_by(|byte, previous| *byte == b'/' && *previous == b'/');
+    bytes
 }
 
 /// Encodes the slashes in the name of a lock or election, if it has any.
@@ -102,6 +107,11 @@ mod tests {
     fn the_header_changes_only_the_encoding_of_a_path() {
         let sent = "locks/a%2Fclaims%2Fb";
         assert_eq!(restored("locks/a/claims/b?x=1", Some(sent)), (format!("{sent}?x=1"), false));
+        for (arrived, sent) in
+            [("locks/s3:/a", "locks/s3%3A%2F%2Fa"), ("locks/a/claims/b", "locks/%2Fa%2F/claims/b")]
+        {
+            assert_eq!(restored(arrived, Some(sent)), (sent.to_owned(), false));
+        }
         for (arrived, sent) in [("locks/b", "locks/a%2F..%2Fb"), ("config/a%3Fb", "config/a?b")] {
             assert_eq!(restored(arrived, Some(sent)), (arrived.to_owned(), true));
         }
