@@ -70,7 +70,14 @@ pub(crate) async fn hold(args: HoldArgs, target: &ClientTarget) -> Result<(), Fa
 async fn report_holders(target: &ClientTarget, name: &str, wait: Option<Duration>) -> Result<(), Fatal> {
     let began = Instant::now();
     loop {
-        let LockStatus { lock, hold, .. } = status(target, name).await?;
+        let has_time_left = || wait.is_some_and(|wait| began.elapsed() < wait);
+        let LockStatus { lock, hold, .. } = match status(target, name).await {
+            Err(fatal) if fatal.exit == ExitReason::Unavailable && has_time_left() => {
+                tokio::time::sleep(HOLDERS_POLL_INTERVAL).await;
+                continue;
+            }
+            read => read?,
+        };
         if wait.is_some() && hold.is_none() {
             return Err(Fatal::new(ExitReason::Conflict, format!("the hold of lock {name} has ended")));
         }

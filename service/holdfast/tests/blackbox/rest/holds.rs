@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use holdfast_api::client::Client;
-use holdfast_tests::harness::{Cluster, Shell};
+use holdfast_tests::harness::{Cluster, NodeOptions, Polled, Scratch, Shell, poll};
 use serde_json::{Value, json};
 
 use super::fixture::RestFixture;
@@ -154,5 +154,42 @@ async fn a_holder_that_the_cli_ends_has_its_lock_delay_and_maintenance_waits_for
         &["lock", "run", "b", "--max-hold", "200ms", "--lock-delay", "10m", "--", "sleep", "600"],
     )?;
     ensure!(hold("b")?.contains("lock delay"));
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_minimum_hold_that_could_not_be_lifted_lasts_at_most_an_hour() -> Result<()> {
+    let cluster = Cluster::start_with(1, &NodeOptions::default().with_level_max(4)).await?;
+    let client = Client::new(cluster.endpoints())?;
+    let request = client.lock("default", "daily").wait(Duration::from_secs(30));
+    let long = Box::pin(request.clone().min_hold(Duration::from_secs(3_601)).acquire()).await;
+    ensure!(long.as_ref().is_err_and(|error| error.to_string().contains("cluster level 5")), "{long:?}");
+    Box::pin(request.min_hold(Duration::from_secs(3_600)).acquire()).await?;
+    Ok(())
+}
+
+#[tokio::test]
+async fn the_wait_for_the_holders_of_a_closed_lock_outlasts_an_outage() -> Result<()> {
+    const TIMEOUT: Duration = Duration::from_secs(60);
+    let mut cluster = Cluster::start(1).await?;
+    let client = Client::new(cluster.endpoints())?;
+    let holder = Box::pin(client.lock("default", "db").ttl(10 * TIMEOUT).acquire()).await?;
+    let scratch = Scratch::new()?;
+    let printed = scratch.path().join("printed");
+    let arguments = ["lock", "hold", "db", "--for", "1h", "-m", "test", "--wait", "10m", "--timeout", "3s"];
+    let mut command = tokio::process::Command::from(Shell::at(&cluster.endpoints())?.command(&arguments));
+    let mut waiting = command.stdout(std::fs::File::create(&printed)?).kill_on_drop(true).spawn()?;
+    poll("the lock to be closed", TIMEOUT, async || match std::fs::read_to_string(&printed) {
+        Ok(text) if !text.is_empty() => Polled::Ready(()),
+        other => Polled::NotYet(format!("{other:?}")),
+    })
+    .await?;
+
+    cluster.node_mut(0).kill()?;
+    let ended = tokio::time::timeout(Duration::from_secs(5), waiting.wait()).await;
+    ensure!(ended.is_err(), "it has ended in the outage: {ended:?}");
+    cluster.node_mut(0).start()?;
+    holder.release().await?;
+    ensure!(tokio::time::timeout(TIMEOUT, waiting.wait()).await??.success());
     Ok(())
 }
