@@ -98,7 +98,7 @@ impl Client {
             let pause = self.transport.pause(attempts, retry_after, retry_target);
             if !retries
                 || deadline.remaining() <= pause
-                || self.transport.is_misconfigured(&mut tls_faults, &error)
+                || self.transport.is_misconfigured(&mut tls_faults, round.endpoint, &error)
             {
                 return Err(not_applied_error(attempts, error));
             }

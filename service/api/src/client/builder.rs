@@ -184,6 +184,7 @@ impl Client {
                 silence: SILENCE_DEFAULT,
                 hedge: HEDGE_DELAY,
                 overdue: OVERDUE_AFTER,
+                renewal: Duration::MAX,
                 is_persistent: false,
                 wait_limit: None,
             },

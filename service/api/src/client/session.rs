@@ -103,6 +103,13 @@ impl SessionBuilder {
         self
     }
 
+    /// Sends keepalives at this interval, of at least 100 ms, if that is less than a third of the TTL. The session then
+    /// outlasts a longer outage, because more of its lease is left when one begins.
+    pub fn renew_every(mut self, interval: Duration) -> Self {
+        self.client.timeouts.renewal = interval.max(KEEPALIVE_ATTEMPT_MIN);
+        self
+    }
+
     /// Creates the session and starts sending keepalives.
     ///
     /// # Errors
@@ -334,13 +341,14 @@ impl KeepaliveTask {
     async fn keep_alive(&self, mut last_sent_at: LeaseTime) {
         let clock = self.client.clock();
         let participant = Participant::new(&self.client, &self.id, &self.lease);
+        let interval = self.client.timeouts.renewal.min(self.lease.ttl() / 3);
         loop {
             let due = async {
-                clock.sleep_until(last_sent_at + keepalives::period(&self.lease)).await;
+                clock.sleep_until(last_sent_at + keepalives::period(&self.lease).min(interval)).await;
                 if let Some(shared) = participant.renew_all() {
                     shared.cancelled().await;
                 }
-                clock.sleep_until(last_sent_at + self.lease.ttl() / 3).await;
+                clock.sleep_until(last_sent_at + interval).await;
             };
             tokio::select! {
                 // Releases must never starve keepalives.
@@ -360,7 +368,7 @@ impl KeepaliveTask {
                 },
                 () = self.abandoned.added.notified() => {}
             }
-            self.release_abandoned(last_sent_at + self.lease.ttl() / 3).await;
+            self.release_abandoned(last_sent_at + interval).await;
         }
     }
 

@@ -75,6 +75,8 @@ pub(crate) struct ClientTimeouts {
     pub(crate) hedge: Duration,
     /// The delay before a write to a session or claim is hedged.
     pub(crate) overdue: Duration,
+    /// The longest time between two keepalives of a session, unless a third of its TTL is less.
+    pub(crate) renewal: Duration,
     /// Whether a call uses all its time even after a 401 or a TLS fault, in case a file is replaced meanwhile.
     pub(crate) is_persistent: bool,
     /// The limit of the wait for a lock that the call is part of. `overall` counts from then.
@@ -246,7 +248,7 @@ impl Transport {
                     (retry_after, RetryTarget::OtherEndpoint)
                 }
             };
-            if !timeouts.is_persistent && self.is_misconfigured(&mut tls_faults, &last) {
+            if !timeouts.is_persistent && self.is_misconfigured(&mut tls_faults, endpoint, &last) {
                 break;
             }
             if retry_target == RetryTarget::SameEndpoint && !call.outlasts_overload {
@@ -276,8 +278,20 @@ impl Transport {
         self.token.as_ref().map_or_else(|| self.pool.identity_can_change(), BearerToken::can_change)
     }
 
-    /// Counts consecutive TLS faults, and returns whether every endpoint has had one.
-    pub(crate) fn is_misconfigured(&self, tls_faults: &mut u32, error: &AttemptError) -> bool {
+    /// Counts consecutive TLS faults, and returns whether every endpoint has had one. A proxy that does not lead to the endpoint
+    /// says nothing about it.
+    pub(crate) fn is_misconfigured(
+        &self,
+        tls_faults: &mut u32,
+        endpoint: usize,
+        error: &AttemptError,
+    ) -> bool {
+        if self.routes[endpoint].is_proxied
+            && matches!(error, AttemptError::Connect(_))
+            && error.tls_fault().is_none()
+        {
+            return false;
+        }
         *tls_faults = if error.tls_fault().is_some() { tls_faults.saturating_add(1) } else { 0 };
         u32::try_from(self.routes.len()).unwrap_or(u32::MAX).max(CONNECTIONS_PER_PAUSE) <= *tls_faults
     }

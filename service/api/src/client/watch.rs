@@ -375,7 +375,11 @@ impl<C: Watched> Watch<C> {
             Ok(response) => self.connected(response),
             Err(FailedAttempt::NotApplied { error, retry_after, retry_target }) => {
                 if !self.retry.has_connected
-                    && self.client.transport.is_misconfigured(&mut self.retry.tls_faults, &error)
+                    && self.client.transport.is_misconfigured(
+                        &mut self.retry.tls_faults,
+                        self.endpoint,
+                        &error,
+                    )
                 {
                     return Err(not_applied_error(mem::take(&mut self.retry).failures + 1, error).into());
                 }

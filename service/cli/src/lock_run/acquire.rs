@@ -26,7 +26,10 @@ pub(super) async fn acquire(
     signals: &mut Signals,
 ) -> Result<(Session, LockGuard), RunError> {
     let client = run.target.session_client(REQUEST_TIMEOUT);
-    let mut session = client.session(run.timing.ttl()).lock_delay(run.lock_delay);
+    let mut session = client
+        .session(run.timing.ttl())
+        .renew_every(run.timing.renewal_interval())
+        .lock_delay(run.lock_delay);
     if let Some(name) = process_name() {
         session = session.name(name);
     }

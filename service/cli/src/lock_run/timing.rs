@@ -82,7 +82,7 @@ const fn lease_ms(ttl_ms: u64) -> u64 {
     (ttl_ms - ttl_ms / 100).saturating_sub(10)
 }
 
-/// Returns the latest arrival of a renewal in normal operation. It is sent after a third of the TTL, and one
+/// Returns the latest arrival of a renewal in normal operation. It is sent within a third of the TTL, and one
 /// attempt may fail, which takes a sixth.
 const fn renewed_ms(ttl_ms: u64) -> u64 {
     ttl_ms / 2
@@ -122,6 +122,12 @@ impl Timing {
     /// The TTL of the session.
     pub(super) const fn ttl(self) -> Duration {
         Duration::from_millis(self.ttl_ms)
+    }
+
+    /// The interval between keepalives. The command is stopped well before the lease ends, so a third of the TTL would leave
+    /// it only 4 s of an outage by default. This leaves 8 s, which covers a rolling restart behind a default nginx.
+    pub(super) fn renewal_interval(self) -> Duration {
+        (self.ttl() / 15).max(Duration::from_secs(1))
     }
 
     /// Between TERM and KILL, in milliseconds.

@@ -10,7 +10,7 @@ use anyhow::{Context, Result, ensure};
 use futures_util::future::try_join_all;
 use holdfast_api::client::Client;
 use holdfast_api::query::ReadQuery;
-use holdfast_tests::harness::{Cluster, Polled, PortReservation, Scratch, poll, soak};
+use holdfast_tests::harness::{Cluster, Polled, PortReservation, Scratch, http_client, poll, soak};
 use serde_json::json;
 use tokio::net::TcpStream;
 use tokio::process::{Child, Command};
@@ -109,5 +109,48 @@ async fn waiters_keep_their_places_and_holders_their_locks() -> Result<()> {
     run_all(drivers.iter().map(|driver| (driver.name, hold_and_wait(driver, &admin, duration)))).await?;
     let log = nginx.log();
     ensure!(!log.contains("upstream timed out") && !log.contains("no live upstreams"), "{log}");
+    Ok(())
+}
+
+/// nginx avoids each node for 10 s after its restart, and so has none for some seconds.
+#[tokio::test]
+#[ignore = "needs an outside program: make test-ecosystem"]
+async fn holders_keep_their_locks_through_a_rolling_restart() -> Result<()> {
+    let mut cluster = Cluster::start(3).await?;
+    let nginx = Nginx::start(&cluster, "").await?;
+    let connection = Connection::Endpoints(std::slice::from_ref(&nginx.endpoint));
+    let drivers =
+        try_join_all(selected(&HOLDERS)?.into_iter().map(|name| Driver::start(name, connection))).await?;
+    for driver in &drivers {
+        driver.call(json!({ "op": "lock", "lock": driver.name, "ttl_ms": TTL_MS })).await?;
+    }
+    let http = http_client();
+    let url = format!("{}/v1/namespaces/default", nginx.endpoint);
+    let is_served = async || http.get(&url).send().await.is_ok_and(|response| response.status().is_success());
+    // Other programs make nginx notice each restart at once.
+    let traffic = async {
+        loop {
+            is_served().await;
+            sleep(Duration::from_millis(50)).await;
+        }
+    };
+    let restart = async {
+        for index in 0..3 {
+            cluster.node_mut(index).stop().await?;
+            cluster.node_mut(index).start()?;
+            cluster.wait_serving().await?;
+        }
+        poll("nginx to use the nodes again", EVENT_TIMEOUT, async || {
+            if is_served().await { Polled::Ready(()) } else { Polled::NotYet(nginx.log()) }
+        })
+        .await
+    };
+    tokio::select! {
+        restarted = Box::pin(restart) => restarted?,
+        () = traffic => {}
+    }
+    for driver in &drivers {
+        ensure!(driver.holding().await? == 1, "{} has lost its lock", driver.name);
+    }
     Ok(())
 }
