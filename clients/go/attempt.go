@@ -11,6 +11,7 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptrace"
+	"slices"
 	"strconv"
 	"strings"
 	"sync/atomic"
@@ -137,6 +138,9 @@ func isTLSFault(err error) bool {
 	return isRejected || errors.As(err, new(*tls.CertificateVerificationError)) || errors.As(err, new(tls.RecordHeaderError))
 }
 
+// tooLarge are the statuses that reject the request itself, so that a retry is useless even if a proxy has sent them.
+var tooLarge = []int{http.StatusRequestEntityTooLarge, http.StatusRequestURITooLong, http.StatusRequestHeaderFieldsTooLarge}
+
 // classify decides what a complete response means for its call.
 func classify(r *response, endpoint string) outcome {
 	if r.status/100 == 2 && r.clusterID() != "" {
@@ -146,6 +150,9 @@ func classify(r *response, endpoint string) outcome {
 	isProblem := json.Unmarshal(r.body, &p) == nil && p.Code != "" && p.Status == r.status
 	// Other servers have errors with a code and a status too.
 	isFromNode := r.clusterID() != "" || isProblem && p.Applied != ""
+	if !isFromNode && slices.Contains(tooLarge, r.status) {
+		return outcome{err: failure(AppliedUnknown, ErrProtocol, "%s: status %d: the request is too large", endpoint, r.status)}
+	}
 	if !isFromNode || !isProblem && r.status >= 500 {
 		cause := fmt.Errorf("%s: status %d from a proxy or another server", endpoint, r.status)
 		if r.status < 500 {

@@ -12,8 +12,9 @@ import (
 
 // endpoint is one way to reach a configured URL.
 type endpoint struct {
-	url  string
-	pool *http.Transport
+	url       string
+	pool      *http.Transport
+	isProxied bool
 }
 
 type dialFunc = func(ctx context.Context, network, address string) (net.Conn, error)
@@ -24,13 +25,13 @@ func newEndpoints(urls []string, newTLSConfig func() *tls.Config, attemptTimeout
 	var endpoints []endpoint
 	direct := newPool(dialer.DialContext, newTLSConfig, dialer.Timeout)
 	for _, url := range urls {
-		endpoints = append(endpoints, endpoint{url, direct})
+		endpoints = append(endpoints, endpoint{url: url, pool: direct})
 	}
 	if proxy := proxyFromEnvironment(dialer); proxy != nil {
 		tunnels := newPool(proxy.dial, newTLSConfig, attemptTimeout)
 		for _, url := range urls {
 			if proxy.appliesTo(url) {
-				endpoints = append(endpoints, endpoint{url, tunnels})
+				endpoints = append(endpoints, endpoint{url: url, pool: tunnels, isProxied: true})
 			}
 		}
 	}

@@ -87,9 +87,14 @@ func (t *transport) call(caller context.Context, r request) (*response, error) {
 		if ctx.Err() == nil || failures == 1 {
 			last = o.err
 		}
-		if tlsFaults++; !o.tlsFault {
+		// A proxy that does not lead to the endpoint says nothing about it.
+		isProxyFailure := t.endpoints[o.endpoint].isProxied && o.err.Code == ""
+		if o.tlsFault {
+			tlsFaults++
+		} else if !isProxyFailure {
 			tlsFaults = 0
-		} else if tlsFaults >= perPause && !r.persistent {
+		}
+		if tlsFaults >= perPause && !r.persistent {
 			isMisconfigured = true
 			break
 		}

@@ -23,6 +23,8 @@ from ._wire import BODY_BYTES_MAX, Call, Reply, millis, to_bytes
 
 NETWORK_ERRORS = (httpx.HTTPError, OSError)
 _CONNECT_TIMEOUT = 2.0
+_TOO_LARGE = (413, 414, 431)
+"""These reject the request itself, so a retry is useless even if a proxy has sent them."""
 
 
 @dataclass
@@ -72,7 +74,7 @@ async def attempt(settings: Settings, pool: Pool, call: Call, endpoint: int, wai
         return Reply(response, body, endpoint, sent_at)
     if failure := _problem(response, body):
         return failure
-    if has_cluster_id and response.status_code < 500:
+    if (has_cluster_id and response.status_code < 500) or response.status_code in _TOO_LARGE:
         message = f"{route}: status {response.status_code} without a Holdfast problem document"
         return Failure(ProtocolError(message), is_final=True)
     return _foreign(route, response.status_code)
@@ -132,7 +134,9 @@ def _problem(response: httpx.Response, body: bytes) -> Failure | None:
         retry_after = float(error.problem.get("retry_after_ms") or 0) / 1000
     except (LookupError, TypeError, ValueError, RecursionError):
         return None
-    if error.status != (status := response.status_code):
+    # Other servers have errors with a code and a status too.
+    is_from_node = "Cluster-Id" in response.headers or "applied" in error.problem
+    if error.status != (status := response.status_code) or not is_from_node:
         return None
     if not retry_after and (seconds := response.headers.get("Retry-After", "")).isdecimal():
         retry_after = float(seconds)

@@ -175,8 +175,14 @@ class _Attempts:
             raise self._give_up() if result.is_uncertain else self._rejected(result.error)
         log.debug("%s %s failed: %s", self.call.method, self.call.target, result.error)
         self.failures += 1
-        self.tls_faults = self.tls_faults + 1 if result.is_tls_fault else 0
-        if self.tls_faults >= max(self.endpoints, 3) and not (self.call.is_persistent or self.in_flight):
+        # A proxy that does not lead to the endpoint says nothing about it.
+        is_proxy_failure = self.transport.settings.routes[endpoint].proxy and isinstance(result.error, UnreachableError)
+        if result.is_tls_fault:
+            self.tls_faults += 1
+        elif not is_proxy_failure:
+            self.tls_faults = 0
+        is_misconfigured = result.is_tls_fault and self.tls_faults >= max(self.endpoints, 3)
+        if is_misconfigured and not (self.call.is_persistent or self.in_flight):
             result.error = TlsFaultError(str(result.error))
             raise self._give_up()
         if result.is_throttled:

@@ -21,8 +21,8 @@ const IN_FLIGHT_MAX = 12;
 const BUSY_CALLS = 16;
 /** A call that the node keeps waiting leaves its lane after this time. */
 const LANE_WAIT_MS = 250;
-/** A node sends these before it has read the request, and so without its headers. */
-const URL_TOO_LONG = [414, 431];
+/** These reject the request itself, so a retry is useless even if a proxy has sent them. */
+const TOO_LARGE = [413, 414, 431];
 const ROUND_MIN = 3;
 const PAUSE_FIRST_MS = 50;
 export const PAUSE_MAX_MS = 1_000;
@@ -215,8 +215,9 @@ export class Call {
     const isSuccess = reply.status < 300 && reply.headers["cluster-id"] !== undefined;
     const problem = isSuccess ? undefined : problemOf(reply);
     if (!isSuccess && problem === undefined) {
-      const isPermanent = URL_TOO_LONG.includes(reply.status);
-      const cause = isPermanent ? "the URL is too long" : "it is not from a Holdfast node";
+      const isPermanent = TOO_LARGE.includes(reply.status);
+      const excess = reply.status === 413 ? "the request is too large" : "the URL is too long";
+      const cause = isPermanent ? excess : "it is not from a Holdfast node";
       this.#onFailure(attempt, { message: `HTTP ${reply.status}: ${cause}`, isPermanent });
       return;
     }
@@ -265,7 +266,9 @@ export class Call {
 
   #isMisconfigured(): boolean {
     const isWrong = (endpoint: Endpoint): boolean => this.#failures.get(endpoint)?.isPermanent === true;
-    return !this.#policy.persists && this.#transport.endpoints.every(isWrong);
+    // A proxy that does not lead to the endpoint says nothing about it.
+    const isProxyFailure = (endpoint: Endpoint): boolean => endpoint.isProxied && this.#problem === undefined;
+    return !this.#policy.persists && this.#transport.endpoints.every((each) => isWrong(each) || isProxyFailure(each));
   }
 
   #applied(): Applied {

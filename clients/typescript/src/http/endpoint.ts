@@ -66,6 +66,10 @@ export class Endpoint {
     this.#agent = agentFor(settings);
   }
 
+  get isProxied(): boolean {
+    return this.#settings.proxy !== undefined;
+  }
+
   toString(): string {
     const { url, proxy } = this.#settings;
     // The proxy's URL can have a password.

@@ -234,7 +234,9 @@ fn classify(response: &WireResponse) -> FailedAttempt {
 /// return it for a request that it has already forwarded, so it never counts as "not applied".
 fn classify_without_problem(response: &WireResponse) -> FailedAttempt {
     let status = response.status;
-    if status < 500 && is_from_node(&response.headers) {
+    // These reject the request itself, so a retry is useless even if a proxy has sent them.
+    let is_too_large = matches!(status, 413 | 414 | 431);
+    if is_too_large || (status < 500 && is_from_node(&response.headers)) {
         FailedAttempt::Final(ClientError::Protocol { status, detail: ProtocolError::NotAProblem })
     } else {
         uncertain(AttemptError::Status(status))

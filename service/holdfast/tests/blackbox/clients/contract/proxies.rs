@@ -11,8 +11,20 @@ use super::{
     Action, CLAIMS, ContractCase, KEEPALIVES, LONG_MS, TTL_MS, at, for_each_client, for_each_holder,
 };
 
-/// What an ingress responds that has lost its route, a default backend, and a firewall.
-const STATUSES: [u16; 3] = [404, 200, 403];
+/// The statuses of an ingress that has lost its route, a default backend, a firewall, and an API gateway.
+const STATUSES: [u16; 4] = [404, 200, 403, 400];
+
+/// The gateway's error resembles a problem document.
+fn foreign(status: u16) -> Action {
+    match status {
+        400 => Action::response(
+            status,
+            &["Content-Type: application/json"],
+            r#"{"status":400,"code":"no_route"}"#,
+        ),
+        _ => Action::page(status),
+    }
+}
 
 /// Puts a web server at one endpoint, and runs a step that must meet it.
 async fn with_page(
@@ -22,7 +34,7 @@ async fn with_page(
     step: impl Future<Output = Result<()>>,
 ) -> Result<()> {
     case.tap.reset();
-    case.tap.on(at(endpoint, ""), Action::page(status));
+    case.tap.on(at(endpoint, ""), foreign(status));
     Box::pin(step).await.with_context(|| format!("with a plain {status} at endpoint {endpoint}"))?;
     ensure!(case.tap.count(at(endpoint, "")) > 0, "no call began at endpoint {endpoint}");
     Ok(())
@@ -90,13 +102,30 @@ async fn c2_a_response_that_is_not_from_a_node_ends_no_watch() -> Result<()> {
             with_page(case, case.tap.current(), status, start).await?;
 
             case.tap.reset();
-            case.tap.on_next(2, "/watch", Action::page(status));
+            case.tap.on_next(2, "/watch", foreign(status));
             case.tap.disconnect();
             case.put("key", "new").await?;
             expect_next(&case.driver, &["new"])
                 .await
                 .with_context(|| format!("resume after a plain {status}"))?;
             ensure!(case.tap.count("/watch") > 2, "the watch did not connect again");
+        }
+        Ok(())
+    })
+    .await
+}
+
+#[tokio::test]
+#[ignore = "needs an outside program: make test-ecosystem"]
+async fn c2_a_request_that_is_too_large_for_a_proxy_fails_within_a_round() -> Result<()> {
+    for_each_client(async |case| {
+        for status in [413, 414, 431] {
+            case.tap.reset();
+            case.tap.on("PUT", Action::page(status));
+            let result = case.driver.send(&case.put_command()).await?;
+            ensure!(!result["error"].is_null(), "{status}: {result}");
+            let attempts = case.tap.count("PUT");
+            ensure!(attempts <= 3, "{attempts} attempts after a {status}");
         }
         Ok(())
     })
@@ -135,7 +164,9 @@ async fn c2_no_request_asks_for_a_silence_of_more_than_25_s() -> Result<()> {
 #[ignore = "needs an outside program: make test-ecosystem"]
 async fn c2_names_survive_a_proxy_that_decodes_paths() -> Result<()> {
     for_each_holder(async |case| {
-        case.tap.on("", Action::EditPath(|path| path.replace("%2F", "/").replace("%3A", ":")));
+        // Like nginx, it also merges slashes.
+        case.tap
+            .on("", Action::EditPath(|path| path.replace("%2F", "/").replace("%3A", ":").replace("//", "/")));
         // Decoded, the second is the path of a claim. The third has no slash.
         for lock in
             [format!("https://example.org/{}", case.name), case.below("claims/a"), format!("ä{}", case.name)]

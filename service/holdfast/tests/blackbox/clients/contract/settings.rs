@@ -272,13 +272,23 @@ async fn c4_an_unknown_ca_at_every_endpoint_ends_a_wait() -> Result<()> {
     for_each_holder(async |case| {
         let _secure = SecureCase::new(case)?;
         // It trusts only the system's CAs.
-        let driver = case.driver_with(&[("HOLDFAST_ENDPOINT", &case.tap.url(0))]).await?;
+        let endpoint = case.tap.url(0);
+        let driver = case.driver_with(&[("HOLDFAST_ENDPOINT", &endpoint)]).await?;
         let result = driver.send(&case.command("lock", json!({ "forever": true }))).await?;
         ensure!(
             !result["error"].is_null() && case.tap.count("") == 0,
             "it has trusted an unknown CA: {result}"
         );
         ensure!(case.tap.failed_handshakes() > 0, "it has failed for another reason: {result}");
+
+        case.tap.on(at(2, "CONNECT"), Action::page(403));
+        let proxy = case.tap.url(2);
+        let variables =
+            [("HOLDFAST_ENDPOINT", endpoint.as_str()), ("HTTPS_PROXY", &proxy), ("NO_PROXY", "example.org")];
+        let driver = case.driver_with(&variables).await?;
+        let wait = case.command("lock", json!({ "forever": true }));
+        let result = soon(driver.send(&wait)).await.context("beside a proxy that rejects the endpoint")?;
+        ensure!(!result["error"].is_null() && case.tap.count(at(2, "CONNECT")) > 0, "{result}");
         Ok(())
     })
     .await

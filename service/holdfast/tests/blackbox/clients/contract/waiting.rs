@@ -74,7 +74,7 @@ async fn c4_a_wait_ends_at_its_limit_with_a_call_that_does_not_keep_waiting() ->
             "it ended after {:?}",
             began.elapsed()
         );
-        let calls = waiting_requests(case, 1).await?;
+        let calls = case.tap.requests(CLAIMS);
         let first = calls.first().context("there is one")?;
         let last = calls.last().context("there is one")?;
         ensure!(
