@@ -58,7 +58,7 @@ impl LogDb {
 
     /// Like [`Self::check_files`], but also reads the records that have passed an earlier check.
     pub fn recheck_files(&self) {
-        self.log.seen_wal.lock().rewind();
+        self.log.seen_wal.lock().request_reread();
         self.check_files();
     }
 

@@ -20,13 +20,16 @@ pub(super) struct SeenWal {
     offset: usize,
     /// The sequence number of the write before that record.
     preceding: u64,
+    /// The end of that record, and the checksum of the file up to there. Valid records from elsewhere have another one.
+    end: usize,
+    checksum: u32,
+    is_reread_due: bool,
 }
 
 impl SeenWal {
-    /// Makes the next check begin with the first record.
-    pub(super) const fn rewind(&mut self) {
-        self.offset = 0;
-        self.preceding = 0;
+    /// Makes the next check also compare all that the earlier ones have read.
+    pub(super) const fn request_reread(&mut self) {
+        self.is_reread_due = true;
     }
 
     /// Returns whether the write-ahead log `number` has the writes after the sequence number `start`, up to `synced`.
@@ -44,6 +47,10 @@ impl SeenWal {
         if self.number != number || self.inode != inode {
             return Ok(false);
         }
+        if self.is_reread_due && checksum_of(file.by_ref().take(self.end as u64))? != self.checksum {
+            return Ok(false);
+        }
+        self.is_reread_due = false;
         let mut reached = start.max(self.preceding);
         let mut window = WINDOW_BYTES;
         while reached < synced {
@@ -54,8 +61,15 @@ impl SeenWal {
             let before = reached;
             for record in RecordFile(&bytes).leading_records(self.offset - base) {
                 let Some((first, count)) = batch_header(&record.payload) else { return Ok(false) };
+                if first <= self.preceding {
+                    return Ok(false);
+                }
+                if let Some(unseen) = bytes.get(self.end - base..record.span.end) {
+                    self.checksum = crc32c::crc32c_append(self.checksum, unseen);
+                    self.end += unseen.len();
+                }
                 self.offset = base + record.span.start;
-                self.preceding = first.saturating_sub(1);
+                self.preceding = first - 1;
                 reached = reached.max(self.preceding + count);
             }
             if bytes.len() < window {
@@ -66,5 +80,16 @@ impl SeenWal {
             }
         }
         Ok(synced <= reached)
+    }
+}
+
+fn checksum_of(mut bytes: impl Read) -> io::Result<u32> {
+    let mut window = vec![0; WINDOW_BYTES];
+    let mut checksum = 0;
+    loop {
+        match bytes.read(&mut window)? {
+            0 => return Ok(checksum),
+            len => checksum = crc32c::crc32c_append(checksum, &window[..len]),
+        }
     }
 }

@@ -239,6 +239,27 @@ fn the_last_check_saves_a_record_that_was_overwritten_after_its_first_check() {
 }
 
 #[test]
+fn an_open_log_notices_valid_records_of_another_log() {
+    let (_dir, path, db) = new_log();
+    let (_other_dir, other_path, other) = new_log();
+    // The second is larger than the window of a check.
+    for len in [10, 1 << 20, 10] {
+        vote(&db, &vec![1; len]);
+        vote(&other, &vec![2; len]);
+        db.recheck_files();
+    }
+    append(&db);
+    append(&other);
+    db.recheck_files();
+    assert_eq!(db.sticky_error().error(), None);
+    fs::write(wal_of(&path), fs::read(wal_of(&other_path)).unwrap()).unwrap();
+    db.recheck_files();
+    assert!(db.sticky_error().error().is_some());
+    drop(db);
+    assert_eq!(LogDb::open(&path, ROW, &Keys::default()).unwrap().bounds().last, Some(0));
+}
+
+#[test]
 fn an_open_log_saves_the_rows_of_a_write_ahead_log_that_it_cannot_read() {
     let (_dir, path, db) = new_log();
     append(&db);
