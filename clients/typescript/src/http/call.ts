@@ -215,10 +215,7 @@ export class Call {
     const isSuccess = reply.status < 300 && reply.headers["cluster-id"] !== undefined;
     const problem = isSuccess ? undefined : problemOf(reply);
     if (!isSuccess && problem === undefined) {
-      const isPermanent = TOO_LARGE.includes(reply.status);
-      const excess = reply.status === 413 ? "the request is too large" : "the URL is too long";
-      const cause = isPermanent ? excess : "it is not from a Holdfast node";
-      this.#onFailure(attempt, { message: `HTTP ${reply.status}: ${cause}`, isPermanent });
+      this.#onForeignReply(attempt, reply.status);
       return;
     }
     if (!this.#remove(attempt)) {
@@ -232,6 +229,20 @@ export class Call {
     }
     this.#transport.responded(reply);
     this.#settle?.(problem === undefined ? reply : fromProblem(problem, this.#applied()));
+  }
+
+  #onForeignReply(attempt: Attempt, status: number): void {
+    const isTooLarge = TOO_LARGE.includes(status);
+    const excess = status === 413 ? "the request is too large" : "the URL is too long";
+    const message = `HTTP ${status}: ${isTooLarge ? excess : "it is not from a Holdfast node"}`;
+    const failure = { message, isPermanent: isTooLarge };
+    if (!isTooLarge || this.#policy.persists) {
+      this.#onFailure(attempt, failure);
+    } else if (this.#abandon(attempt)) {
+      this.#failures.set(attempt.endpoint, failure);
+      this.#problem = undefined;
+      this.#giveUp(MisconfiguredError);
+    }
   }
 
   #isRetried(problem: Problem, reply: Reply): boolean {
