@@ -610,7 +610,7 @@ impl Handle {
     /// Checks the log's files a last time, while the content of a lost one can still be saved from memory.
     ///
     /// # Errors
-    /// What this check has found. A log that has failed before is left untouched.
+    /// The storage error that this check detects. The check is skipped if the log has already failed.
     pub async fn check_log_files(&self) -> Result<(), ClassifiedError> {
         let failure = self.inner.log.sticky_error();
         if failure.error().is_some() {
