@@ -83,13 +83,8 @@ impl SeenWal {
     }
 }
 
-fn checksum_of(mut bytes: impl Read) -> io::Result<u32> {
-    let mut window = vec![0; WINDOW_BYTES];
-    let mut checksum = 0;
-    loop {
-        match bytes.read(&mut window)? {
-            0 => return Ok(checksum),
-            len => checksum = crc32c::crc32c_append(checksum, &window[..len]),
-        }
-    }
+fn checksum_of(bytes: impl Read) -> io::Result<u32> {
+    let mut reader = crc32c::Crc32cReader::new(bytes);
+    io::copy(&mut io::BufReader::with_capacity(WINDOW_BYTES, &mut reader), &mut io::sink())?;
+    Ok(reader.crc32c())
 }
