@@ -36,8 +36,8 @@ type renewal struct {
 	omitted bool          // whether a node has responded to the shared keepalive without renewing it
 }
 
-// period is less than a third of the TTL, which leaves time to learn that a session needs its own keepalive.
-func (s *Session) period() time.Duration { return s.ttl * 3 / 10 }
+// period is less than a fifth of the TTL, which leaves time to learn that a session needs its own keepalive.
+func (s *Session) period() time.Duration { return s.ttl / 6 }
 
 func (s *renewal) dueAt() time.Duration { return s.sentAt + s.period() }
 
@@ -79,7 +79,7 @@ func (r *renewer) tick() {
 	for s := range r.sessions {
 		r.shortestTTL = min(r.shortestTTL, s.ttl)
 	}
-	// Two ticks fit between a period and a third of the TTL: one for each kind of keepalive.
+	// Two ticks fit between a period and a fifth of the TTL: one for each kind of keepalive.
 	interval := min(r.shortestTTL/60, clockCheckInterval)
 	time.AfterFunc(interval, r.tick)
 
@@ -90,7 +90,7 @@ func (r *renewer) tick() {
 		case s.busy || s.dueAt() > now:
 		case !s.omitted && len(r.sessions) > 1:
 			nextTurn = max(nextTurn, now+s.period())
-		case s.sentAt+s.ttl/3 <= now+interval:
+		case s.sentAt+s.ttl/5 <= now+interval:
 			s.busy = true
 			r.queue = append(r.queue, s)
 		}

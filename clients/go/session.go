@@ -21,7 +21,7 @@ type SessionOptions struct {
 	LockDelay time.Duration
 }
 
-// Session owns locks and ephemeral keys. It is renewed in the background every third of its TTL, until it
+// Session owns locks and ephemeral keys. It is renewed in the background every fifth of its TTL, until it
 // is closed or lost.
 type Session struct {
 	transport     *transport

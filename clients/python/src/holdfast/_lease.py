@@ -24,7 +24,7 @@ class Lease:
     def __init__(self, ttl: float, sent_at: float, session: str = "") -> None:
         self.session = session
         self.ttl = ttl
-        self.period = ttl * 0.3  # A little less than a third, because timers are late.
+        self.period = ttl / 6  # A little less than a fifth, because timers are late.
         self._usable = ttl * 0.99 - 0.01  # Allows for clock drift, and for the delay between a check and an action.
         self.expires_at = sent_at + self._usable
         self.holds: set[Hold] = set()

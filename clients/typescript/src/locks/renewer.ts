@@ -13,8 +13,8 @@ const SINGLE_CALLS_MAX = 8;
 const HEDGE_MIN_MS = 250;
 /** Timers stop in a suspend, so this is the longest time by which a signal is late after one. */
 const TICK_MS = 250;
-/** A little less than a third, because timers are late. */
-const RENEWAL_SHARE = 0.3;
+/** A little less than a fifth, because timers are late. */
+const RENEWAL_SHARE = 1 / 6;
 
 export function keepaliveHedgeMs(ttlMs: number): number {
   return Math.max(HEDGE_MIN_MS, ttlMs / 40);

@@ -24,7 +24,7 @@ const SINGLE_KEEPALIVES_MAX: usize = 8;
 
 /// Returns the time from a renewal to the next shared keepalive.
 pub(super) fn period(lease: &Lease) -> Duration {
-    lease.ttl() * 3 / 10
+    lease.ttl() / 6
 }
 
 #[derive(Debug)]

@@ -1,6 +1,6 @@
 //! Sessions with automatic keepalives.
 //!
-//! One task sends a keepalive every third of the TTL, unless the shared one has renewed the session, and tries
+//! One task sends a keepalive every fifth of the TTL, unless the shared one has renewed the session, and tries
 //! every endpoint while the lease lasts.
 //!
 //! It also releases the claims of dropped guards, so that no other task has to be spawned for them.
@@ -103,7 +103,7 @@ impl SessionBuilder {
         self
     }
 
-    /// Sends keepalives at this interval, of at least 100 ms, if that is less than a third of the TTL. The session then
+    /// Sends keepalives at this interval, of at least 100 ms, if that is less than a fifth of the TTL. The session then
     /// outlasts a longer outage, because more of its lease is left when one begins.
     pub fn renew_every(mut self, interval: Duration) -> Self {
         self.client.timeouts.renewal = interval.max(KEEPALIVE_ATTEMPT_MIN);
@@ -171,7 +171,7 @@ impl Session {
         self.inner.handle.lease.lost()
     }
 
-    /// Sends a keepalive immediately, in addition to those sent every third of the TTL.
+    /// Sends a keepalive immediately, in addition to those sent every fifth of the TTL.
     ///
     /// # Errors
     /// See [`Client::keepalive`].
@@ -341,7 +341,7 @@ impl KeepaliveTask {
     async fn keep_alive(&self, mut last_sent_at: LeaseTime) {
         let clock = self.client.clock();
         let participant = Participant::new(&self.client, &self.id, &self.lease);
-        let interval = self.client.timeouts.renewal.min(self.lease.ttl() / 3);
+        let interval = self.client.timeouts.renewal.min(self.lease.ttl() / 5);
         loop {
             let due = async {
                 clock.sleep_until(last_sent_at + keepalives::period(&self.lease).min(interval)).await;

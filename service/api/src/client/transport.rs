@@ -75,7 +75,7 @@ pub(crate) struct ClientTimeouts {
     pub(crate) hedge: Duration,
     /// The delay before a write to a session or claim is hedged.
     pub(crate) overdue: Duration,
-    /// The longest time between two keepalives of a session, unless a third of its TTL is less.
+    /// The longest time between two keepalives of a session, unless a fifth of its TTL is less.
     pub(crate) renewal: Duration,
     /// Whether a call uses all its time even after a 401 or a TLS fault, in case a file is replaced meanwhile.
     pub(crate) is_persistent: bool,

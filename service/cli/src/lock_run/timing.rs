@@ -124,8 +124,8 @@ impl Timing {
         Duration::from_millis(self.ttl_ms)
     }
 
-    /// The interval between keepalives. The command is stopped well before the lease ends, so a third of the TTL would leave
-    /// it only 4 s of an outage by default. This leaves 8 s, which covers a rolling restart behind a default nginx.
+    /// The interval between keepalives. The command is stopped well before the lease ends, so a fifth of the TTL would leave
+    /// it only 6 s of an outage by default. This leaves 8 s, which covers a rolling restart behind a default nginx.
     pub(super) fn renewal_interval(self) -> Duration {
         (self.ttl() / 15).max(Duration::from_secs(1))
     }

@@ -58,7 +58,7 @@ class Node:
     def revoke(self, lock: str, *, namespace: str = "default") -> None:
         """Takes a lock away from its holders, or raises InvalidRequestError if it has none.
 
-        Their guarded writes fail from now on. They notice the loss at their next keepalive, within a third of the TTL.
+        Their guarded writes fail from now on. They notice the loss at their next keepalive, within a fifth of the TTL.
         """
         target = path("namespaces", namespace, "locks", lock)
         holders = self._request("GET", target)["holders"]

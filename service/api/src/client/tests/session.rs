@@ -53,7 +53,7 @@ async fn only_a_session_that_the_shared_keepalive_missed_sends_its_own() {
     let start = async |id| client.session(TTL).id(id).start().await.unwrap();
     let sessions = [start("a").await, start("b").await];
     tokio::task::yield_now().await;
-    let early = TTL * 3 / 10;
+    let early = TTL * 17 / 100;
     let rest = TTL / 20;
     for (session, step, left) in [(0, early, [USABLE, USABLE - early]), (1, rest, [USABLE - rest, USABLE])] {
         let renewed = sessions[session].lease().renewed();

@@ -17,7 +17,7 @@ use tokio::process::{Child, Command};
 use tokio::time::sleep;
 
 use super::EVENT_TIMEOUT;
-use super::driver::{Connection, Driver, HOLDERS, run_all, selected};
+use super::driver::{CLIENTS, Connection, Driver, HOLDERS, run_all, selected};
 
 /// The default of all clients.
 const TTL_MS: u64 = 15_000;
@@ -150,6 +150,39 @@ async fn holders_keep_their_locks_through_a_rolling_restart() -> Result<()> {
         () = traffic => {}
     }
     for driver in &drivers {
+        ensure!(driver.holding().await? == 1, "{} has lost its lock", driver.name);
+    }
+    Ok(())
+}
+
+/// The worst case: a holder's own keepalive is the first request that fails, and nginx then avoids all nodes for up to 11 s.
+#[tokio::test]
+#[ignore = "needs an outside program: make test-ecosystem"]
+async fn clients_keep_their_locks_through_a_crash_of_all_nodes() -> Result<()> {
+    let mut cluster = Cluster::start(3).await?;
+    let mut holders = Vec::new();
+    for name in selected(&CLIENTS)? {
+        let nginx = Nginx::start(&cluster, "").await?;
+        let driver =
+            Driver::start(name, Connection::Endpoints(std::slice::from_ref(&nginx.endpoint))).await?;
+        holders.push((driver, nginx));
+    }
+    let lock = async |driver: &Driver| {
+        driver.call(json!({ "op": "lock", "lock": driver.name, "ttl_ms": TTL_MS })).await
+    };
+    try_join_all(holders.iter().map(|(driver, _)| lock(driver))).await?;
+    let first_leases = sleep(Duration::from_millis(TTL_MS));
+    (0..3).try_for_each(|index| cluster.node_mut(index).kill())?;
+    for (_, nginx) in &holders {
+        poll("nginx to avoid all nodes", EVENT_TIMEOUT, async || {
+            let log = nginx.log();
+            if log.contains("no live upstreams") { Polled::Ready(()) } else { Polled::NotYet(log) }
+        })
+        .await?;
+    }
+    (0..3).try_for_each(|index| cluster.node_mut(index).start())?;
+    first_leases.await;
+    for (driver, _) in &holders {
         ensure!(driver.holding().await? == 1, "{} has lost its lock", driver.name);
     }
     Ok(())

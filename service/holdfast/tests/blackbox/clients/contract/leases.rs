@@ -135,7 +135,7 @@ async fn c6_sessions_are_renewed_together_unless_a_node_rejects_that() -> Result
 
 #[tokio::test]
 #[ignore = "needs an outside program: make test-ecosystem"]
-async fn c6_a_renewal_is_due_every_third_of_the_ttl_and_outlasts_a_401_and_a_long_retry_after() -> Result<()>
+async fn c6_a_renewal_is_due_every_fifth_of_the_ttl_and_outlasts_a_401_and_a_long_retry_after() -> Result<()>
 {
     for_each_holder(async |case| {
         case.call("lock", json!({ "ttl_ms": TTL_MS })).await?;
@@ -145,7 +145,7 @@ async fn c6_a_renewal_is_due_every_third_of_the_ttl_and_outlasts_a_401_and_a_lon
         case.tap.on_next(4, KEEPALIVES, Action::retry_after(30));
         let interval = case.tap.wait_request(KEEPALIVES).await?.arrived_at - first.arrived_at;
         ensure!(
-            !soak::is_too_slow(interval, Duration::from_millis(TTL_MS / 2)),
+            !soak::is_too_slow(interval, Duration::from_millis(TTL_MS * 3 / 10)),
             "an interval of {interval:?}"
         );
         case.tap.wait_success(KEEPALIVES).await?;
