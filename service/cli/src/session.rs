@@ -47,8 +47,7 @@ enum Command {
     ///
     /// Its locks are released, its queued claims are withdrawn and its ephemeral keys are
     /// deleted. The client may believe that it still holds its locks until its next request.
-    /// Only resources that check fencing tokens are protected from it. Its lock delay applies,
-    /// unless the cluster cannot have level 5.
+    /// Only resources that check fencing tokens are protected from it. Its lock delay applies.
     ///
     /// If the session is not active, prints a warning and exits with 0.
     #[command(
