@@ -97,6 +97,8 @@ pub const ELECTION_VALUE_BYTES_MAX: usize = 4 << 10;
 /// Claims that one deadlock check visits. A claim that would need more is queued unchecked, so that
 /// its apply stays short.
 pub const DEADLOCK_VISITED_MAX: u64 = 10_000;
+/// Suspended lock sets that a claim passes in one queue. Each grant of that lock reads them all.
+pub const PASSED_SETS_MAX: u64 = 256;
 /// Waits listed in a deadlock rejection.
 pub const STUCK_SHOWN_MAX: usize = 16;
 /// Holders listed in a rejection. The first few are enough for a person.

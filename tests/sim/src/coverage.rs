@@ -91,6 +91,7 @@ pub enum Goal {
     NodeExited,
     LeaseLost,
     HoldSpannedLeaders,
+    SuspendedSetPassed,
     StaleToken,
     DeadlockPrevented,
     DeniedInApply,

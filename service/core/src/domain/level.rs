@@ -14,8 +14,8 @@ use crate::domain::{Command, Compare, DeleteConfig, Fault, HistoryCommand, PutCo
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Level(pub u32);
 
-/// The highest level that this build supports. It is released, and so frozen: a new command or a new result of apply needs the next one.
-pub const LEVEL: Level = Level::HOLDS;
+/// The highest level that this build supports. A new command or a new result of apply needs a level above [`RELEASED_LEVEL`].
+pub const LEVEL: Level = Level::SUSPENSION;
 
 /// The highest level of the last release. A cluster reaches it by itself, because that keeps the way back to that release open.
 pub const RELEASED_LEVEL: Level = Level::HOLDS;
@@ -35,6 +35,8 @@ impl Level {
     /// API, that of tokens as passwords, the scheme `x509`, and requests of over 4 MB. Also that of the cohorts,
     /// deadlines and history of rollouts, of the version log, of encryption at rest, and of the operating state.
     pub const HOLDS: Self = Self(5);
+    /// The level at which claims pass a lock set that waits for a maintenance hold.
+    pub const SUSPENSION: Self = Self(6);
 
     /// Checks that a build that supports levels up to `supported` can use data of this level.
     ///

@@ -114,7 +114,7 @@ impl fmt::Display for LevelUnsupported {
             return write!(
                 f,
                 "this needs cluster level {needed}, which every member supports; an administrator can raise the level \
-                 with `holdfast cluster raise-level`"
+                 with `holdfast cluster raise-level {needed}`"
             );
         }
         write!(f, "every member must support cluster level {needed}, but")?;

@@ -121,8 +121,29 @@ async fn upgrade(suite: &Suite) -> Result<()> {
         };
         suite.stage(&title, changed).await?;
     }
+    suite.stage("spec.level finalizes the upgrade", finalize(&cluster)).await?;
     suite.report(&clients.finish().await?.to_string());
     cluster.delete().await
+}
+
+/// Raises the level once a condition says that it is due, which must restart no member.
+async fn finalize(cluster: &KubeCluster) -> Result<()> {
+    let wait_due = async |expected: bool| {
+        eventually("the condition LevelAvailable", TIMEOUT, async || {
+            let status = cluster.read().await?.status.context("a status")?;
+            let is_due = status.conditions.iter().any(|condition| condition.type_ == "LevelAvailable");
+            ensure!(is_due == expected, "{:?}", status.conditions);
+            Ok(())
+        })
+        .await
+    };
+    wait_due(true).await?;
+    let runs = cluster.runs().await?;
+    cluster.edit(&json!({ "level": RELEASED_LEVEL + 1 })).await?;
+    status_shows_versions(cluster, RELEASED_LEVEL + 1).await?;
+    wait_due(false).await?;
+    ensure!(cluster.runs().await? == runs, "a member has restarted");
+    Ok(())
 }
 
 /// Checks that there are pods, and that all have the image with this tag and never restarted. Ignores terminating pods.

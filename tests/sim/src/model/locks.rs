@@ -3,9 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use holdfast_core::domain::{Change, ClaimRef, Command, EndReason, LockMode};
+use holdfast_core::FencingToken;
+use holdfast_core::domain::{
+    Change, ClaimRef, Command, EndReason, Hold, LockCommand, LockMode, Outcome, Proposal, Success,
+};
 use holdfast_tests::history::{ClaimName, End, EndCause, Grant, Ledger, LockName, SessionEnd, SessionName};
 
+use crate::coverage::Goal;
 use crate::os;
 
 #[derive(Default)]
@@ -31,6 +35,8 @@ pub struct Locks {
     grants: BTreeMap<u64, Grant>,
     ended_claims: BTreeSet<ClaimRef>,
     queued_sets: BTreeSet<String>,
+    maintenance: BTreeMap<String, Hold>,
+    last_hold: FencingToken,
 }
 
 impl Locks {
@@ -78,6 +84,30 @@ impl Locks {
         }
     }
 
+    /// Follows the maintenance holds, which have no events. It precedes the events of each entry.
+    pub(super) fn begin_entry(&mut self, proposal: &Proposal, outcome: &Outcome) {
+        self.maintenance.retain(|_, hold| proposal.time < hold.until);
+        match (proposal.command.inner(), outcome) {
+            // A retry gets the stored outcome, and closes nothing.
+            (Command::Lock(LockCommand::Close(close)), Ok(Success::Closed { hold, .. }))
+                if self.last_hold < hold.token =>
+            {
+                self.last_hold = hold.token;
+                self.maintenance.insert(close.lock.lock.to_string(), (**hold).clone());
+            }
+            (Command::ForceRelease { token, .. }, Ok(_)) => {
+                self.maintenance.retain(|_, hold| hold.token != *token)
+            }
+            _ => {}
+        }
+    }
+
+    /// Returns whether a claim waits for a lock that is closed for maintenance.
+    fn is_suspended(&self, claim: &str) -> bool {
+        let closed = self.maintenance.keys().filter_map(|name| self.locks.get(name));
+        closed.flat_map(|lock| &lock.queue).any(|(queued, _)| queued == claim)
+    }
+
     fn change(&mut self, claim: &ClaimRef, revision: u64) -> &mut Lock {
         let lock = self.locks.entry(claim.lock.lock.to_string()).or_default();
         lock.changed_at = os::now();
@@ -95,9 +125,14 @@ impl Locks {
             "{name} was granted to the ended session {session}"
         );
         check!("L8", !self.ended_claims.contains(claim), "the ended claim {id} got {name}");
+        let next = self
+            .locks
+            .get(name)
+            .and_then(|lock| lock.queue.iter().position(|(queued, _)| !self.is_suspended(queued)));
         let lock = self.change(claim, token);
+        Goal::SuspendedSetPassed.reach_if(next.unwrap_or(lock.queue.len()) > 0);
         let (first, enqueued_revision) =
-            if lock.queue.is_empty() { (id.to_owned(), token) } else { lock.queue.remove(0) };
+            next.map_or_else(|| (id.to_owned(), token), |next| lock.queue.remove(next));
         check!("L6", first == id, "{id} overtook {first} in the queue of {name}");
         lock.holders.insert(id.to_owned(), mode);
         let permits = |mode: &LockMode| {

@@ -107,6 +107,7 @@ impl Model {
             self.retired_at =
                 self.retired_at.or(Some(os::now())).filter(|_| *change == OperatingCommand::Retire);
         }
+        self.locks.begin_entry(proposal, &result.outcome);
         let is_rollback = matches!(command, Command::RollbackConfig(_) | Command::RollbackPrefix(_));
         for event in &result.events {
             let revision = event.revision.as_u64();

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use holdfast_api::lock_sets::LockSetView;
 use holdfast_api::{ErrorCode, path};
 use rand::{random_bool, random_range};
 use serde_json::json;
@@ -103,4 +104,36 @@ pub(super) async fn forfeit(actor: &Actor) -> Option<()> {
     let next = lock().ttl(secs(3)).wait(secs(10)).acquire().await.ok()?;
     check_not_early(actor, began, secs(1));
     next.release().await.ok()
+}
+
+/// A lock set that waits for a maintenance hold leaves its other lock free, and is granted after the hold.
+pub(super) async fn pass_set(actor: &Actor) -> Option<()> {
+    let closed = unique_id("closed");
+    let other = unique_id("other");
+    let time = secs(2);
+    let session = actor.client.session(secs(3)).start().await.ok()?;
+    let began = os::now();
+    let maintenance = request(json!({ "for_ms": time.as_millis(), "reason": "test" }));
+    actor.client.close_lock(NAMESPACE, &closed, &maintenance).await.ok()?;
+    let id = unique_id("set");
+    let wait_for_set = async |wait_ms: u64| {
+        let locks = json!([{ "name": closed }, { "name": other }]);
+        let set =
+            json!({ "session": session.id(), "locks": locks, "wait_ms": wait_ms, "keep_waiting": true });
+        actor.client.put_lock_set(NAMESPACE, &id, &request(set)).await.ok()
+    };
+    wait_for_set(1).await?;
+    match actor.client.lock(NAMESPACE, &other).ttl(secs(3)).acquire().await {
+        Ok(guard) => {
+            sleep(random_ms(0..3_000)).await;
+            guard.release().await.ok()?;
+        }
+        // Only the end of the hold lets the set keep others out.
+        Err(error) if error.code() == Some(ErrorCode::LockHeld) => check_not_early(actor, began, time),
+        Err(_) => {}
+    }
+    if matches!(wait_for_set(3_000).await?.value, LockSetView::Held(_)) {
+        check_not_early(actor, began, time);
+    }
+    session.end().await.ok()
 }

@@ -81,7 +81,9 @@ pub async fn start(cluster: &'static Cluster) -> JoinSet<()> {
             Feature::Prefixes => repeat!(1 * keys::write_prefix, 1 * keys::list),
             Feature::Schemas => repeat!(1 * keys::change_schema, 1 * keys::write),
             Feature::Locks => repeat!(4 * locks::use_lock, 1 * locks::inspect),
-            Feature::Holds => repeat!(4 * holds::outlast, 1 * holds::forfeit, 1 * holds::run_job),
+            Feature::Holds => {
+                repeat!(4 * holds::outlast, 1 * holds::forfeit, 1 * holds::run_job, 1 * holds::pass_set)
+            }
             Feature::LockSets => repeat!(2 * locks::use_lock_sets),
             Feature::SingleAttempts => repeat!(3 * single_attempts::claim, 1 * single_attempts::write),
             Feature::LateKeepalives => repeat!(2 * single_attempts::renew_late),

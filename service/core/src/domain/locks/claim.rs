@@ -150,7 +150,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         if let Some(refusal) = check_kind(&claim_ref.lock.lock, &lock, *mode) {
             return Ok(Err(refusal));
         }
-        let at_once = lock.admits_at_once(*mode);
+        let at_once = self.admits_at_once(&claim_ref.lock, &lock, *mode)?;
         let at_once = at_once || self.bugs().queue_passed && lock.admits(*mode);
         let wait = match if_held {
             IfHeld::Refuse if !at_once => {

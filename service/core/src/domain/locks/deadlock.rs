@@ -7,9 +7,10 @@
 //! claim just as holders do. The set of granted claims only grows as others release, so the order
 //! of the steps does not matter.
 //!
-//! Only a claim that starts to wait can close a cycle, and only through its own session. The graph
-//! is therefore built only if some claim waits for that session, which is rare. Lock delays end by
-//! themselves and cannot cause a deadlock.
+//! A claim that starts to wait can close a cycle only through its own session. The graph is
+//! therefore built only if some claim waits for that session, which is rare. Lock delays and holds
+//! end by themselves, so the graph has none. It has no suspended lock set either, which is checked
+//! again when it resumes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,6 +18,7 @@ use crate::domain::entry::Entry;
 use crate::domain::locks::claim::{Claim, ClaimStatus, ClaimTarget};
 use crate::domain::locks::holders::Grant;
 use crate::domain::locks::lock::{Lock, PositionRow};
+use crate::domain::locks::suspension::Maintained;
 use crate::domain::sessions::session::Session;
 use crate::domain::tables::key::KeyReader;
 use crate::domain::{
@@ -39,13 +41,16 @@ impl<T: Tables> Entry<'_, '_, T> {
             return Ok(None);
         }
         // If the graph is too large, the claim is admitted unchecked. The limit is a count, so all members decide alike.
-        let Some(mut graph) = self.wait_graph(session, wanted)? else {
+        let Some(mut graph) = self.wait_graph(&BTreeSet::from([session]), &wanted)? else {
             return Ok(None);
         };
+        // `stuck` relies on the new wait being the last one.
+        graph.add_wanted(session, wanted);
         if self.bugs().deadlock_by_holders {
             graph.forget_queues();
         }
-        if graph.reduce() {
+        graph.reduce();
+        if graph.waits.last().is_none_or(|wanted| wanted.over) {
             return Ok(None);
         }
 
@@ -55,6 +60,19 @@ impl<T: Tables> Entry<'_, '_, T> {
             stuck.push(StuckWait { session, session_name, lock, namespace });
         }
         Ok(Some(Rejection::WouldDeadlock { stuck }))
+    }
+
+    /// Returns those of these sessions that have a wait which can never be granted.
+    pub(super) fn deadlocked_sessions<'s>(
+        &self,
+        mut sessions: BTreeSet<&'s SessionId>,
+    ) -> Result<BTreeSet<&'s SessionId>, Fault> {
+        let Some(mut graph) = self.wait_graph(&sessions, &BTreeMap::new())? else {
+            return Ok(BTreeSet::new());
+        };
+        graph.reduce();
+        sessions.retain(|id| graph.sessions[*id].waits > 0);
+        Ok(sessions)
     }
 
     /// Returns whether any claim, including the new one, may wait for a claim of this session.
@@ -94,25 +112,28 @@ impl<T: Tables> Entry<'_, '_, T> {
         self.claim(claim_ref)?.ok_or_else(missing)
     }
 
-    /// Builds the graph of all claims that the new wait may depend on. Returns `None` if it exceeds
-    /// `DEADLOCK_VISITED_MAX`.
+    /// Builds the graph of all claims on which the waits of these sessions, and a new wait for `wanted`, may depend. Returns
+    /// `None` if it exceeds `DEADLOCK_VISITED_MAX`.
     fn wait_graph(
         &self,
-        session: &SessionId,
-        wanted: BTreeMap<LockRef, LockMode>,
+        sessions: &BTreeSet<&SessionId>,
+        wanted: &BTreeMap<LockRef, LockMode>,
     ) -> Result<Option<WaitGraph>, Fault> {
         let mut graph = WaitGraph::default();
         let mut todo: Vec<(LockRef, Option<Revision>)> =
             wanted.keys().map(|lock| (lock.clone(), None)).collect();
-        self.visit_session(session, &mut graph, &mut todo)?;
+        for session in sessions {
+            self.visit_session(session, &mut graph, &mut todo)?;
+            if graph.visited > DEADLOCK_VISITED_MAX {
+                return Ok(None);
+            }
+        }
         while let Some((lock, up_to)) = todo.pop() {
             self.visit_lock(&lock, up_to, &mut graph, &mut todo)?;
             if graph.visited > DEADLOCK_VISITED_MAX {
                 return Ok(None);
             }
         }
-        // `reduce` and `stuck` rely on the new wait being the last one.
-        graph.add_wanted(session, wanted);
         Ok(Some(graph))
     }
 
@@ -224,16 +245,13 @@ impl<T: Tables> Entry<'_, '_, T> {
         let lock_ref = claim_ref.lock.clone();
         let claim = self.live(&claim_ref)?;
         graph.visited += 1;
+        if self.is_suspended(&claim_ref, &claim, &mut graph.maintained)? {
+            return Ok(());
+        }
         let mode = claim.target.mode();
         let (wait_ref, parts) = if claim.target.is_part() {
             let (set_ref, set) = self.set_of(&claim_ref)?;
-            let ClaimTarget::Set(locks) = set.target else {
-                return Err(Fault::damaged(
-                    Table::Claim,
-                    &key::claim(&set_ref),
-                    "the claim is not a lock set",
-                ));
-            };
+            let locks = set.locks(&set_ref)?;
             let parts = locks.iter().map(|(name, mode)| (set_ref.of_lock(name).lock, *mode)).collect();
             (set_ref, parts)
         } else {
@@ -256,6 +274,7 @@ struct WaitGraph {
     sessions: BTreeMap<SessionId, GraphSession>,
     waits: Vec<GraphWait>,
     wait_of: BTreeMap<ClaimRef, usize>,
+    maintained: Maintained,
     /// Number of visited claims.
     visited: u64,
 }
@@ -345,8 +364,8 @@ impl WaitGraph {
         }
     }
 
-    /// Reduces the graph until nothing changes. Returns whether the new wait is granted.
-    fn reduce(&mut self) -> bool {
+    /// Reduces the graph until nothing changes.
+    fn reduce(&mut self) {
         let free = self.sessions.iter().filter(|(_, session)| session.waits == 0);
         let mut free: Vec<_> = free.map(|(id, _)| id.clone()).collect();
         let mut changed: BTreeSet<_> = self.locks.keys().cloned().collect();
@@ -364,7 +383,7 @@ impl WaitGraph {
                     self.let_in(wait, &mut free, &mut changed);
                 }
             } else {
-                return self.waits.last().is_none_or(|wanted| wanted.over);
+                return;
             }
         }
     }

@@ -82,6 +82,11 @@ impl<T: Tables> Entry<'_, '_, T> {
         if self.has_hold_tables() { self.rows.read(Table::Hold, &key::lock(lock)) } else { Ok(None) }
     }
 
+    /// Returns whether a lock has had a maintenance hold since it was last open, and that was not lifted.
+    pub(super) fn has_maintenance(&self, lock: &LockRef) -> Result<bool, Fault> {
+        Ok(self.holds(lock)?.is_some_and(|holds| holds.maintenance.is_some()))
+    }
+
     fn holds_or_new(&self, lock_ref: &LockRef, lock: &Lock) -> Result<Holds, Fault> {
         // Without a row, the lock can only be closed by a lock delay, which must survive the lifting of the new hold.
         let new = Holds { maintenance: None, minimum: None, delay_until: lock.delay_until };
@@ -235,6 +240,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         self.mark_in_use(&mut lock);
         self.put_holds(lock_ref, &mut lock, &holds)?;
         self.put_lock(lock_ref, &lock);
+        self.suspend_sets(lock_ref)?;
         Ok(Ok(Success::Closed { hold: Box::new(hold), now }))
     }
 
@@ -251,8 +257,12 @@ impl<T: Tables> Entry<'_, '_, T> {
             return Ok(None);
         };
         let mut lock = self.used_lock(lock_ref)?;
+        let had_suspended = self.suspends_sets(lock_ref)?;
         self.put_holds(lock_ref, &mut lock, &holds)?;
         self.put_lock(lock_ref, &lock);
+        if had_suspended && !self.suspends_sets(lock_ref)? {
+            self.resume_sets(lock_ref)?;
+        }
         self.unsettled.insert(lock_ref.clone());
         Ok(Some(match lifted.kind {
             HoldKind::Minimum { claim, session } => (claim, session),

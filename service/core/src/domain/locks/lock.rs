@@ -10,16 +10,16 @@
 //!
 //! A lock has a capacity in units, and every claim takes some (`LockKind::units`): an exclusive
 //! claim all, a shared claim one of very many, and a semaphore claim its permits. The queue is
-//! strictly FIFO: no claim overtakes one that does not fit yet, so a stream of small claims never
-//! starves a large one. A part of a lock set is granted only when every part of the set is the head
-//! of its queue and fits.
+//! FIFO: no claim overtakes one that does not fit yet, so a stream of small claims never starves a
+//! large one. A part of a lock set is granted only when every part of the set has its turn (`queue`)
+//! and fits.
 
 use serde::{Deserialize, Serialize};
 
 use crate::domain::entry::Entry;
-use crate::domain::locks::claim::ClaimTarget;
-use crate::domain::locks::claim::{self, Claim, ClaimStatus};
+use crate::domain::locks::claim::{self, ClaimStatus};
 use crate::domain::locks::holders::{Grant, Holders};
+use crate::domain::locks::queue::{QueueSearch, QueuedClaim};
 use crate::domain::low_water_marks::Index;
 use crate::domain::machine::OldestTimes;
 use crate::domain::sessions::session::Session;
@@ -79,12 +79,6 @@ impl Lock {
     /// Returns whether a claim is compatible with the holders, and no lock delay or hold runs.
     pub(crate) const fn admits(&self, mode: LockMode) -> bool {
         self.delay_until.is_none() && self.taken.saturating_add(mode.units()) <= mode.kind().units()
-    }
-
-    /// Returns whether a new claim is granted immediately.
-    pub(crate) const fn admits_at_once(&self, mode: LockMode) -> bool {
-        // A claim that fits still queues behind any waiter. Otherwise readers could starve a writer.
-        self.queued == 0 && self.admits(mode)
     }
 
     /// Returns whether the lock is in use as a kind that does not allow this mode.
@@ -315,8 +309,12 @@ impl<T: Tables> Entry<'_, '_, T> {
                 return Ok(());
             }
             let mut lock = self.used_lock(&lock_ref)?;
+            let had_suspended = self.suspends_sets(&lock_ref)?;
             self.close_until(&lock_ref, &mut lock, None)?;
             self.put_lock(&lock_ref, &lock);
+            if had_suspended {
+                self.resume_sets(&lock_ref)?;
+            }
             self.unsettled.insert(lock_ref);
             self.settle_locks()?;
         }
@@ -328,67 +326,38 @@ impl<T: Tables> Entry<'_, '_, T> {
     /// checked again.
     pub(crate) fn settle_locks(&mut self) -> Result<(), Fault> {
         while let Some(lock_ref) = self.unsettled.pop_first() {
-            let mut lock = self.used_lock(&lock_ref)?;
-            let mut recheck = false;
-            while let Some(head) = self.head_that_fits(&lock_ref, &mut lock)? {
-                let head = if self.bugs().set_piecemeal { head.alone() } else { head };
-                if head.claim.target.is_part() {
-                    // `grant_set` reads the rows of all its locks.
-                    self.put_lock(&lock_ref, &lock);
-                    recheck = self.grant_set(&head)?;
-                    break;
-                }
-                self.grant_head(&mut lock, head)?;
-            }
-            // `grant_set` has rewritten the row and marked the lock as unsettled. `lock` is stale and must not be written.
-            if recheck {
-                continue;
-            }
-            self.mark_if_idle(&lock_ref, &mut lock);
-            self.put_lock(&lock_ref, &lock);
+            self.settle_lock(&lock_ref)?;
         }
         Ok(())
     }
 
-    /// Returns the head of the queue if it is compatible with the holders.
-    fn head_that_fits(&self, lock_ref: &LockRef, lock: &mut Lock) -> Result<Option<QueueHead>, Fault> {
-        if lock.queued == 0 || lock.delay_until.is_some() {
-            return Ok(None);
+    fn settle_lock(&mut self, lock_ref: &LockRef) -> Result<(), Fault> {
+        let mut lock = self.used_lock(lock_ref)?;
+        let mut search = QueueSearch::default();
+        while lock.delay_until.is_none()
+            && let Some(next) = self.next_waiter(lock_ref, &mut lock, &mut search)?
+            && lock.admits(next.claim.target.mode())
+        {
+            let next = if self.bugs().set_piecemeal { next.alone() } else { next };
+            if next.claim.target.is_part() {
+                // `grant_set` reads the rows of all its locks. If it grants them, it rewrites them and marks them as unsettled.
+                self.put_lock(lock_ref, &lock);
+                return self.grant_set(&next);
+            }
+            self.grant_waiter(&mut lock, next)?;
         }
-        let head = self.head(lock_ref, lock)?;
-        Ok(Some(head).filter(|head| lock.admits(head.claim.target.mode())))
+        self.mark_if_idle(lock_ref, &mut lock);
+        self.put_lock(lock_ref, &lock);
+        Ok(())
     }
 
-    /// Returns the head of a non-empty queue and advances `queue_from` to it. The caller writes the
-    /// lock's row.
-    pub(crate) fn head(&self, lock_ref: &LockRef, lock: &mut Lock) -> Result<QueueHead, Fault> {
-        let first = record::rows(self.rows, Table::Queue, &lock.queue_range(lock_ref), 1)?.pop();
-        let Some((place, value)) = first else {
-            let what = "its waiter count includes missing claims";
-            return Err(Fault::damaged(Table::Lock, &key::lock(lock_ref), what));
-        };
-        let mut reader = KeyReader::new(Table::Queue, &place);
-        reader.lock()?;
-        lock.queue_from = reader.revision()?;
-        let (place, value) = if self.bugs().fifo_by_arrival {
-            let range = lock.queue_range(lock_ref);
-            let last = self.rows.range_back(Table::Queue, range.from(), range.to(), 1)?.pop();
-            last.unwrap_or((place, value))
-        } else {
-            (place, value)
-        };
-        let PositionRow { claim } = record::open(Table::Queue, &place, &value)?;
-        let claim_ref = ClaimRef { lock: lock_ref.clone(), claim };
-        let Some(claim) = self.claim(&claim_ref)? else {
-            let key = key::claim(&claim_ref);
-            return Err(Fault::damaged(Table::Claim, &key, "the claim is missing but is listed as a waiter"));
-        };
-        Ok(QueueHead { claim_ref, claim, place })
-    }
-
-    /// Grants the head of a queue, at a revision of its own; the caller puts the lock's row.
-    pub(crate) fn grant_head(&mut self, lock: &mut Lock, head: QueueHead) -> Result<FencingToken, Fault> {
-        let QueueHead { claim_ref, mut claim, place } = head;
+    /// Grants a waiter whose turn it is, at a revision of its own; the caller puts the lock's row.
+    pub(super) fn grant_waiter(
+        &mut self,
+        lock: &mut Lock,
+        waiter: QueuedClaim,
+    ) -> Result<FencingToken, Fault> {
+        let QueuedClaim { claim_ref, mut claim, place } = waiter;
         let token = FencingToken::of_grant(self.take_next_revision());
         self.rows.delete(Table::Queue, place);
         lock.queued -= 1;
@@ -422,23 +391,5 @@ impl<T: Tables> Entry<'_, '_, T> {
         lock.queued += 1;
         let place = PositionRow { claim: claim.claim.clone() };
         self.rows.put(Table::Queue, key::queue(&claim.lock, enqueued), &place);
-    }
-}
-
-/// The first claim of a queue.
-#[derive(Debug)]
-pub(crate) struct QueueHead {
-    pub(crate) claim_ref: ClaimRef,
-    /// Its row.
-    pub(crate) claim: Claim,
-    /// The key of its queue row.
-    pub(crate) place: Vec<u8>,
-}
-
-impl QueueHead {
-    /// Treats a part of a set as a single claim, for a seeded bug.
-    fn alone(mut self) -> Self {
-        self.claim.target = ClaimTarget::Lock(self.claim.target.mode());
-        self
     }
 }

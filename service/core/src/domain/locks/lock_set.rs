@@ -1,8 +1,8 @@
 //! Lock sets: several locks, acquired all or none.
 //!
 //! A set is a claim of its own (`ClaimRef::lock_set`) with one part for each lock: a claim with the
-//! same id. It enters all queues at one revision and holds nothing until every part is at the head
-//! of its queue and fits. All locks are then granted in one entry. Ending any part ends the whole
+//! same id. It enters all queues at one revision and holds nothing until every part has its turn
+//! and fits. All locks are then granted in one entry. Ending any part ends the whole
 //! set.
 
 use std::collections::BTreeMap;
@@ -11,7 +11,8 @@ use crate::domain::entry::Entry;
 use crate::domain::locks::claim::{
     Claim, ClaimStatus, ClaimTarget, KnownClaim, check_kind, check_permits, known,
 };
-use crate::domain::locks::lock::{QueueHead, holders_of, position_of};
+use crate::domain::locks::lock::{holders_of, position_of};
+use crate::domain::locks::queue::{QueueSearch, QueuedClaim};
 use crate::domain::{
     AcquireSet, Change, ClaimRef, Fault, IfHeld, LockMode, Outcome, Rejection, Success, Table, Tables,
     tables::key,
@@ -20,6 +21,14 @@ use crate::limits::{HOLDERS_SHOWN_MAX, LOCK_SET_MAX};
 use crate::{FencingToken, LockName, Revision};
 
 impl Claim {
+    /// Returns the locks of a set's own claim.
+    pub(super) fn locks(&self, set_ref: &ClaimRef) -> Result<&BTreeMap<LockName, LockMode>, Fault> {
+        let ClaimTarget::Set(locks) = &self.target else {
+            return Err(Fault::damaged(Table::Claim, &key::claim(set_ref), "the claim is not a lock set"));
+        };
+        Ok(locks)
+    }
+
     pub(super) fn is_set_asked_by(&self, acquire: &AcquireSet) -> bool {
         self.session == acquire.session
             && matches!(&self.target, ClaimTarget::Set(locks) if *locks == acquire.locks)
@@ -73,7 +82,7 @@ impl<T: Tables> Entry<'_, '_, T> {
             if let Some(refusal) = check_kind(name, &lock, *mode) {
                 return Ok(Err(refusal));
             }
-            if !lock.admits_at_once(*mode) {
+            if !self.admits_at_once(&lock_ref, &lock, *mode)? {
                 at_once = false;
                 if matches!(if_held, IfHeld::Refuse) {
                     if let Some(rejection) = self.check_hold(&lock_ref, &lock)? {
@@ -211,39 +220,34 @@ impl<T: Tables> Entry<'_, '_, T> {
         Ok(())
     }
 
-    /// Grants all locks of the set that `head` is part of, each at its own revision, if every part
-    /// is the head of its queue and fits. Returns whether it did; its locks must then be settled
-    /// again.
-    pub(crate) fn grant_set(&mut self, head: &QueueHead) -> Result<bool, Fault> {
-        let (set_ref, mut set) = self.set_of(&head.claim_ref)?;
-        let ClaimTarget::Set(locks) = set.target.clone() else {
-            return Err(Fault::damaged(Table::Claim, &key::claim(&set_ref), "the claim is not a lock set"));
-        };
-
-        let mut heads = Vec::new();
-        for (name, mode) in &locks {
-            let lock_ref = set_ref.of_lock(name).lock;
-            let mut lock = self.used_lock(&lock_ref)?;
-            let first = self.head(&lock_ref, &mut lock)?;
-            if first.claim_ref.claim != set_ref.claim || !first.claim.target.is_part() || !lock.admits(*mode)
-            {
-                return Ok(false);
-            }
-            heads.push((lock, first));
+    /// Grants all locks of the set that `waiter` is part of, each at its own revision, if every part has its turn and fits.
+    pub(super) fn grant_set(&mut self, waiter: &QueuedClaim) -> Result<(), Fault> {
+        let (set_ref, mut set) = self.set_of(&waiter.claim_ref)?;
+        let mut parts = Vec::new();
+        for (name, mode) in set.locks(&set_ref)? {
+            let part_ref = set_ref.of_lock(name);
+            let mut lock = self.used_lock(&part_ref.lock)?;
+            let next = self.next_waiter(&part_ref.lock, &mut lock, &mut QueueSearch::default())?;
+            let Some(part) = next.filter(|next| {
+                next.claim_ref == part_ref && next.claim.target.is_part() && lock.admits(*mode)
+            }) else {
+                return Ok(());
+            };
+            parts.push((lock, part));
         }
 
         // Only now that all parts fit is any granted. A set that held some locks while it waited could deadlock.
         let mut last = FencingToken::default();
-        for (mut lock, part) in heads {
+        for (mut lock, part) in parts {
             let lock_ref = part.claim_ref.lock.clone();
-            last = self.grant_head(&mut lock, part)?;
+            last = self.grant_waiter(&mut lock, part)?;
             self.put_lock(&lock_ref, &lock);
             self.unsettled.insert(lock_ref);
         }
         set.status = ClaimStatus::Held { token: last, since: self.meta.time };
         self.put_claim(&set_ref, &set);
         self.emit(last.revision(), Change::SetGranted { claim: set_ref, session: set.session });
-        Ok(true)
+        Ok(())
     }
 
     pub(crate) fn set_of(&self, part_ref: &ClaimRef) -> Result<(ClaimRef, Claim), Fault> {

@@ -9,4 +9,6 @@ pub(super) mod hold;
 pub(super) mod holders;
 pub(super) mod lock;
 pub(super) mod lock_set;
+mod queue;
 mod repeat;
+mod suspension;

@@ -29,6 +29,7 @@ mod retention;
 mod schemas;
 mod seeded_bugs;
 mod sessions;
+mod suspension;
 mod tombstones;
 mod trees;
 mod txn;

@@ -111,7 +111,9 @@ fn history(seed: u64, len: usize, tree_quarters: usize) -> Vec<(LeaderId, Propos
         } else {
             generator.command_at(at, &bindings, len / 3)
         };
-        let mut proposal = Proposal { level: command.level(), time: generator.time(), replay: None, command };
+        // No command needs the newest level, so the last entries of every second history raise it.
+        let level = if len < at && seed.is_multiple_of(2) { crate::domain::LEVEL } else { command.level() };
+        let mut proposal = Proposal { level, time: generator.time(), replay: None, command };
         if at > 0 && generator.random.percent(generator.profile.keyed_percent) {
             proposal = generator.keyed(proposal, false);
         }

@@ -1,7 +1,7 @@
 //! The cluster level: when it rises, and how builds that lack it are kept out.
 //!
-//! The new build is `holdfast-seeded` with `next-level`: it supports level 6, which a put below `next-level/` needs. The old
-//! build is the release in `HOLDFAST_RELEASE_DIR`, which supports level 1, or else the plain binary, which supports level 5.
+//! The new build is `holdfast-seeded` with `next-level`: it supports the level `NEXT`, which a put below `next-level/` needs. The old
+//! build is the release in `HOLDFAST_RELEASE_DIR`, which supports level 1, or else the plain binary, which supports one less.
 
 mod joining;
 mod rules;
@@ -10,6 +10,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use holdfast_core::domain::LEVEL;
 use holdfast_tests::harness::{Binary, Cluster, Metrics, NodeOptions, Polled, Scratch, Shell, poll};
 use holdfast_types::Random;
 use holdfast_types::limits::{BATCH_BYTES_MAX, BATCH_KEYS_MAX};
@@ -17,6 +18,7 @@ use serde_json::{Value, json};
 
 use crate::rest::wire::{RawRequest, RawResponse, exchange, raw_request, unchecked};
 
+const NEXT: u32 = LEVEL.0 + 1;
 const TIMEOUT: Duration = Duration::from_secs(30);
 const LEVEL_PATH: &str = "/v1/cluster/level";
 const NEXT_LEVEL_KEY: &str = "/v1/namespaces/default/config/next-level/key";
@@ -39,7 +41,7 @@ impl LevelCluster {
     async fn start(voters: usize, env: &[(&str, &str)]) -> Result<Self> {
         let (old, old_level) = match std::env::var_os("HOLDFAST_RELEASE_DIR") {
             Some(dir) => (Binary::at(PathBuf::from(dir).join("debug/holdfast"))?, 1),
-            None => (Binary::locate()?, 5),
+            None => (Binary::locate()?, LEVEL.0),
         };
         // Settings are variables, because a build ignores those that it does not know.
         let env = env.iter().chain(&[("HOLDFAST_SEEDED_BUG", "next-level")]);
@@ -76,8 +78,12 @@ impl LevelCluster {
         let message = line["message"].as_str().context("a message")?;
         // The first release knows the level only as the format of the record that states it.
         let is_release = self.old != Binary::locate()?;
-        let cause = if is_release { "format 6 is newer than 1" } else { "cluster level 6 is newer than 5" };
-        ensure!(message.contains(cause), "{message}");
+        let cause = if is_release {
+            format!("format {NEXT} is newer than 1")
+        } else {
+            format!("cluster level {NEXT} is newer than {}", LEVEL.0)
+        };
+        ensure!(message.contains(&cause), "{message}");
         Ok(message.to_owned())
     }
 
@@ -130,7 +136,7 @@ impl LevelCluster {
         .await
     }
 
-    /// Sends the command of level 6 to the leader `n0`, which must reject it. Returns the detail.
+    /// Sends the command of the next level to the leader `n0`, which must reject it. Returns the detail.
     async fn rejected_command(&self) -> String {
         // The OpenAPI document does not describe a command that only the test program has.
         let leader = self.cluster.nodes()[0].addresses().api;
@@ -158,20 +164,20 @@ async fn an_administrator_raises_the_level_only_when_every_member_supports_it() 
     let shell = nodes.shell(0)?;
     shell.text(&["cluster", "add", "--observer", &nodes.url(observer)])?;
     ensure!(shell.text(&["cluster", "status"])?.contains(" observer "));
-    shell.refusal(EXIT_CONFLICT, &["cluster", "raise-level", "6"])?;
+    shell.refusal(EXIT_CONFLICT, &["cluster", "raise-level", &NEXT.to_string()])?;
     let old = nodes.old_level;
 
     nodes.upgrade(0).await?;
     nodes.upgrade(1).await?;
     nodes.transfer_to_first().await?;
-    nodes.wait_levels(0, 1, json!([6, 6, old, old])).await?;
+    nodes.wait_levels(0, 1, json!([NEXT, NEXT, old, old])).await?;
     let detail = nodes.rejected_command().await;
     let named = ["n0 (", "n1 (", "n2 (", "n3 ("].map(|name| detail.contains(name));
     ensure!(
         named == [false, false, true, true] && detail.contains(&format!("supports only level {old}")),
         "{detail}"
     );
-    let problem = nodes.raise(1, 6).await.rejected(409, "not-caught-up");
+    let problem = nodes.raise(1, NEXT).await.rejected(409, "not-caught-up");
     ensure!(problem["detail"].to_string().contains("n2 ("), "{problem}");
     let table = shell.text(&["cluster", "status"])?;
     let version = shell.json(&["cluster", "status"])?["version"].as_str().context("a version")?.to_owned();
@@ -179,13 +185,16 @@ async fn an_administrator_raises_the_level_only_when_every_member_supports_it() 
         let row = table.lines().find(|line| line.split_whitespace().next() == Some(name));
         row.unwrap_or_default().split_whitespace().skip(1).collect::<Vec<_>>()
     };
-    ensure!(table.contains("\nlevel     1\n") && last_columns("n1") == [&version, "6"], "{table}");
+    ensure!(
+        table.contains("\nlevel     1\n") && last_columns("n1") == [&version, &NEXT.to_string()],
+        "{table}"
+    );
     ensure!(last_columns("n2").get(1) == Some(&old.to_string().as_str()), "{table}");
 
     // A member that is down may be an old one.
     nodes.upgrade(2).await?;
     nodes.cluster.node_mut(observer).kill()?;
-    nodes.wait_levels(0, 1, json!([6, 6, 6, null])).await?;
+    nodes.wait_levels(0, 1, json!([NEXT, NEXT, NEXT, null])).await?;
     let detail = nodes.rejected_command().await;
     ensure!(
         detail.contains("n3 (") && detail.contains("did not respond") && !detail.contains("n2 ("),
@@ -196,25 +205,29 @@ async fn an_administrator_raises_the_level_only_when_every_member_supports_it() 
 
     // Below the limit, the upgrade raises nothing, so a member can still go back.
     nodes.upgrade(observer).await?;
-    nodes.wait_levels(0, 1, json!([6, 6, 6, 6])).await?;
+    nodes.wait_levels(0, 1, json!([NEXT, NEXT, NEXT, NEXT])).await?;
     nodes.restart(1, false)?;
     nodes.cluster.wait_node_serving(1).await?;
     nodes.upgrade(1).await?;
     nodes.transfer_to_first().await?;
-    nodes.wait_levels(0, 1, json!([6, 6, 6, 6])).await?;
+    nodes.wait_levels(0, 1, json!([NEXT, NEXT, NEXT, NEXT])).await?;
 
     // No request raises it.
-    ensure!(nodes.rejected_command().await.contains("holdfast cluster raise-level"));
-    ensure!(shell.text(&["cluster", "status"])?.contains("\nupgrade   every member supports level 6;"));
-    ensure!(shell.text(&["cluster", "raise-level"])?.trim() == "the cluster level is 6");
+    ensure!(nodes.rejected_command().await.contains(&format!("`holdfast cluster raise-level {NEXT}`")));
+    ensure!(
+        shell
+            .text(&["cluster", "status"])?
+            .contains(&format!("\nupgrade   every member supports level {NEXT};"))
+    );
+    ensure!(shell.text(&["cluster", "raise-level"])?.trim() == format!("the cluster level is {NEXT}"));
     ensure!(!shell.text(&["cluster", "status"])?.contains("\nupgrade "));
     nodes.send(0, raw_request("PUT", NEXT_LEVEL_KEY).body("x")).await.expect(201);
     for index in 0..=observer {
-        nodes.wait_levels(index, 6, json!([6, 6, 6, 6])).await?;
+        nodes.wait_levels(index, NEXT, json!([NEXT, NEXT, NEXT, NEXT])).await?;
     }
     let metrics = Metrics::scrape(nodes.cluster.http(), &nodes.cluster.nodes()[0].ops_url()).await?;
-    ensure!(metrics.value("holdfast_cluster_level", &[]) == Some(6.0));
-    ensure!(metrics.sum("holdfast_cluster_member_supported_level", &[]) == Some(24.0));
+    ensure!(metrics.value("holdfast_cluster_level", &[]) == Some(f64::from(NEXT)));
+    ensure!(metrics.sum("holdfast_cluster_member_supported_level", &[]) == Some(f64::from(4 * NEXT)));
 
     // The kill loses the applied state, which was never flushed: only the log has the level.
     let message = nodes.failed_downgrade(1).await?;
@@ -234,10 +247,10 @@ async fn a_raised_level_keeps_old_builds_from_joining_snapshots_and_backups() ->
     let mut nodes = LevelCluster::start(1, &env).await?;
     nodes.upgrade(0).await?;
     let shell = nodes.shell(0)?;
-    nodes.raise(0, 7).await.rejected(409, "not-caught-up");
+    nodes.raise(0, NEXT + 1).await.rejected(409, "not-caught-up");
     ensure!(shell.text(&["cluster", "raise-level", "2"])?.trim() == "the cluster level is 2");
     ensure!(nodes.raise(0, 2).await.expect(200).value()["level"] == 2);
-    ensure!(nodes.raise(0, 6).await.expect(200).value()["level"] == 6);
+    ensure!(nodes.raise(0, NEXT).await.expect(200).value()["level"] == NEXT);
     nodes.raise(0, 1).await.rejected(400, "invalid-field");
 
     // Purges the raise from the log, and makes a snapshot that takes two seconds to send.
@@ -257,10 +270,11 @@ async fn a_raised_level_keeps_old_builds_from_joining_snapshots_and_backups() ->
     let rejected = shell.run(&add)?;
     let message = String::from_utf8_lossy(&rejected.stderr);
     ensure!(
-        !rejected.status.success() && message.contains("must support cluster level 6, but n1 ("),
+        !rejected.status.success()
+            && message.contains(&format!("must support cluster level {NEXT}, but n1 (")),
         "{message}"
     );
-    nodes.wait_levels(0, 6, json!([6])).await?;
+    nodes.wait_levels(0, NEXT, json!([NEXT])).await?;
 
     // The node is downgraded after the check, while the snapshot is still on its way.
     nodes.restart_waiting(joining, true).await?;
@@ -273,7 +287,7 @@ async fn a_raised_level_keeps_old_builds_from_joining_snapshots_and_backups() ->
     }
     nodes.failed_downgrade(joining).await?;
     nodes.upgrade(joining).await?;
-    nodes.wait_levels(joining, 6, json!([6, 6])).await?;
+    nodes.wait_levels(joining, NEXT, json!([NEXT, NEXT])).await?;
     // Only its state has the level: no entry of its log needs it.
     let message = nodes.failed_downgrade(joining).await?;
     ensure!(message.starts_with("cannot start") && message.contains("load the state"), "{message}");
@@ -293,7 +307,10 @@ async fn a_raised_level_keeps_old_builds_from_joining_snapshots_and_backups() ->
     new_build(&["backup", backup])?;
     let restore = ["restore", backup, "--data-dir", restored];
     let message = shell.refusal(EXIT_DATA_NEWER, &restore)?;
-    ensure!(message.contains("at cluster level 6") && !scratch.path().join("restored").exists(), "{message}");
+    ensure!(
+        message.contains(&format!("at cluster level {NEXT}")) && !scratch.path().join("restored").exists(),
+        "{message}"
+    );
     new_build(&restore)
 }
 
@@ -338,8 +355,8 @@ async fn batches_messages_and_schemas_wait_for_every_member_and_the_largest_batc
     ensure!(nodes.send(0, raw_request("GET", LEVEL_PATH)).await.expect(200).value()["level"] == 1);
 
     nodes.upgrade(2).await?;
-    let others = if nodes.old_level == 1 { 6 } else { 5 };
-    nodes.wait_levels(0, 1, json!([others, others, 6])).await?;
+    let others = if nodes.old_level == 1 { NEXT } else { LEVEL.0 };
+    nodes.wait_levels(0, 1, json!([others, others, NEXT])).await?;
     nodes.raise(0, 2).await.expect(200);
     let value = "x".repeat(BATCH_BYTES_MAX / BATCH_KEYS_MAX - "app/0000".len());
     let puts: Vec<_> =

@@ -1,10 +1,11 @@
 //! The levels that a cluster has without an administrator.
 
 use anyhow::{Result, ensure};
+use holdfast_core::domain::RELEASED_LEVEL;
 use holdfast_tests::harness::{Binary, Cluster, NodeOptions, Shell};
 use serde_json::json;
 
-use super::{EXIT_CONFLICT, LevelCluster};
+use super::{EXIT_CONFLICT, LevelCluster, NEXT};
 use crate::rest::wire::{exchange, raw_request};
 
 #[tokio::test]
@@ -46,7 +47,7 @@ async fn a_new_cluster_has_every_feature_while_a_member_is_down() -> Result<()> 
 async fn a_new_cluster_starts_at_the_level_of_its_build_or_at_its_limit() -> Result<()> {
     let env = vec![("HOLDFAST_SEEDED_BUG".to_owned(), "next-level".to_owned())];
     let options = NodeOptions { args: Vec::new(), env };
-    for (options, level) in [(options.clone(), 6), (options.with_level_max(3), 3)] {
+    for (options, level) in [(options.clone(), NEXT), (options.with_level_max(3), 3)] {
         let cluster = Cluster::start_binary(&Binary::locate_seeded()?, 1, &options).await?;
         let status = Shell::at(&cluster.endpoints())?.json(&["cluster", "status"])?;
         ensure!(status["levels"]["level"] == level, "{status}");
@@ -64,14 +65,14 @@ async fn an_upgraded_cluster_rises_by_itself_but_only_to_the_level_of_the_last_r
     nodes.transfer_to_first().await?;
     // The member that is down may be of any release.
     nodes.rejected_command().await;
-    nodes.wait_levels(0, 1, json!([6, 6, null])).await?;
+    nodes.wait_levels(0, 1, json!([NEXT, NEXT, null])).await?;
 
     nodes.upgrade(2).await?;
-    nodes.wait_levels(0, 5, json!([6, 6, 6])).await?;
+    nodes.wait_levels(0, RELEASED_LEVEL.0, json!([NEXT, NEXT, NEXT])).await?;
     nodes.transfer_to_first().await?;
     nodes.rejected_command().await;
-    nodes.wait_levels(0, 5, json!([6, 6, 6])).await?;
-    if nodes.old_level == 5 {
+    nodes.wait_levels(0, RELEASED_LEVEL.0, json!([NEXT, NEXT, NEXT])).await?;
+    if nodes.old_level >= RELEASED_LEVEL.0 {
         nodes.restart(1, false)?;
         nodes.cluster.wait_node_serving(1).await?;
     }

@@ -282,3 +282,32 @@ async fn c4_many_waits_for_one_lock_are_all_queued_and_renewed() -> Result<()> {
     })
     .await
 }
+
+#[tokio::test]
+#[ignore = "needs an outside program: make test-ecosystem"]
+async fn c4_a_lock_set_outlasts_a_maintenance_hold_and_leaves_its_other_lock_free() -> Result<()> {
+    for_each_client(async |case| {
+        let other = case.below("other");
+        let maintenance = json!({ "for_ms": LONG_MS, "reason": "test" });
+        let hold = case.api(Method::POST, &format!("holds/{}", case.name), maintenance).await?;
+        let pass_twice = async {
+            let set = case.wait_for_queue(1).await?.remove(0);
+            Box::pin(case.admin.lock("default", &other).acquire()).await?.release().await?;
+            ensure!(case.wait_for_queue(1).await?[0].claim == set.claim, "the set has lost its place");
+
+            // After the hold, the set gives way to a session that holds one of its locks and waits behind it for the other.
+            let session = case.admin.session(Duration::from_millis(LONG_MS)).start().await?;
+            let claim = json!({ "session": session.id(), "wait_ms": 1, "keep_waiting": true });
+            for lock in [case.name, &other] {
+                case.api(Method::PUT, &format!("locks/{lock}/claims/rival"), claim.clone()).await?;
+            }
+            let lift = json!({ "fencing_token": hold["token"], "reason": "done" });
+            case.api(Method::POST, &format!("locks/{}/force-release", case.name), lift).await?;
+            wait_for_new_claim(case, &set.claim).await?;
+            Ok(session.end().await?)
+        };
+        during(case.call("lock", json!({ "forever": true, "also": [other] })), pass_twice).await?;
+        case.expect_holding(1).await
+    })
+    .await
+}

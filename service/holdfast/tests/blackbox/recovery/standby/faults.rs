@@ -102,7 +102,7 @@ async fn an_unsupported_level_stops_it_until_it_is_upgraded() -> Result<()> {
     let mut standby = start(&primary.endpoints(), &[]).await?;
     wait_caught_up(&client(&standby)?).await?;
 
-    run(&Shell::at(&primary.endpoints())?, &["cluster", "raise-level", "6"]).await?;
+    run(&Shell::at(&primary.endpoints())?, &["cluster", "raise-level"]).await?;
     put(&client(&primary)?, "key", "newer").await?;
     ensure!(check_stopped(&standby, "level-unsupported").await?.contains("upgrade this standby"));
     wait_cause(&client(&start(&primary.endpoints(), &[]).await?)?, "level-unsupported").await?;
