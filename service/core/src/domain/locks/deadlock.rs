@@ -62,13 +62,13 @@ impl<T: Tables> Entry<'_, '_, T> {
         Ok(Some(Rejection::WouldDeadlock { stuck }))
     }
 
-    /// Returns those of these sessions that have a wait which can never be granted.
+    /// Returns those of these sessions that have a wait which can never be granted, or all of them if the graph is too large to tell.
     pub(super) fn deadlocked_sessions<'s>(
         &self,
         mut sessions: BTreeSet<&'s SessionId>,
     ) -> Result<BTreeSet<&'s SessionId>, Fault> {
         let Some(mut graph) = self.wait_graph(&sessions, &BTreeMap::new())? else {
-            return Ok(BTreeSet::new());
+            return Ok(sessions);
         };
         graph.reduce();
         sessions.retain(|id| graph.sessions[*id].waits > 0);

@@ -82,7 +82,7 @@ impl<T: Tables> Entry<'_, '_, T> {
             if let Some(refusal) = check_kind(name, &lock, *mode) {
                 return Ok(Err(refusal));
             }
-            if !self.admits_at_once(&lock_ref, &lock, *mode)? {
+            if at_once && !self.admits_at_once(&lock_ref, &lock, *mode)? {
                 at_once = false;
                 if matches!(if_held, IfHeld::Refuse) {
                     if let Some(rejection) = self.check_hold(&lock_ref, &lock)? {

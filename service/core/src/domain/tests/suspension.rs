@@ -10,7 +10,7 @@ use crate::domain::{
     AcquireSet, Applied, Change, Command, EndReason, IfHeld, Level, LockCommand, LockMode, LockSetState,
     Maintenance, Proposal, Rejection,
 };
-use crate::limits::PASSED_SETS_MAX;
+use crate::limits::{DEADLOCK_VISITED_MAX, LOCK_SET_MAX, PASSED_SETS_MAX};
 use crate::testing::Random;
 use crate::{ClaimId, SessionId};
 
@@ -94,6 +94,19 @@ fn a_suspended_set_causes_no_deadlock_and_gives_way_if_it_resumes_into_one() {
         let set = store.view().lock_set(&default_ns(), &ClaimId::new("set").unwrap()).unwrap();
         assert_eq!(set == Some(LockSetState::Ended { reason: EndReason::LeftQueue }), has_cycle);
     }
+}
+
+#[test]
+fn sets_that_are_too_many_to_check_do_not_resume_into_a_deadlock() {
+    let mut store = store_at(Level::SUSPENSION);
+    let names: Vec<_> = (0..LOCK_SET_MAX).map(|number| number.to_string()).collect();
+    let locks: Vec<_> = names.iter().map(String::as_str).collect();
+    // The check visits each part twice: in its session, and in its queue.
+    let sets = (0..=DEADLOCK_VISITED_MAX / LOCK_SET_MAX / 2).map(|number| format!("s{number}"));
+    let sets = sets.flat_map(|name| [create(&name), queue_set(&locks, &name, &name)]);
+    let nested = [try_lock("1", "outer", "t"), queue("0", "inner", "t")];
+    store.apply_all([close("0", 100)].into_iter().chain(sets).chain(nested));
+    assert_eq!(granted(&store.at(100).tick()), ["inner"]);
 }
 
 #[test]
