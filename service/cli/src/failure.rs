@@ -231,7 +231,7 @@ pub fn advice(error: &ClientError) -> Option<&'static str> {
             if problem.code() == ErrorCode::NotCaughtUp && cause(problem) == Some("level-unsupported") =>
         {
             Some(
-                "upgrade, start or remove the members that lack the cluster level, or else finalize the upgrade; then retry",
+                "upgrade, start or remove the members that lack the cluster level, or else raise the cluster to that level; then retry",
             )
         }
         ClientError::Problem(problem) if cause(problem) == Some("quiet-period") => Some(
