@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use crate::domain::entry::Entry;
 use crate::domain::locks::lock::{Lock, holder_with_token, holders_of, position_of};
+use crate::domain::locks::suspension::Suspensions;
 use crate::domain::sessions::session::Session;
 use crate::domain::sessions::tombstone::ClaimTombstone;
 use crate::domain::{
@@ -150,7 +151,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         if let Some(refusal) = check_kind(&claim_ref.lock.lock, &lock, *mode) {
             return Ok(Err(refusal));
         }
-        let at_once = self.admits_at_once(&claim_ref.lock, &lock, *mode)?;
+        let at_once = self.admits_at_once(&claim_ref.lock, &lock, *mode, &mut Suspensions::default())?;
         let at_once = at_once || self.bugs().queue_passed && lock.admits(*mode);
         let wait = match if_held {
             IfHeld::Refuse if !at_once => {

@@ -9,8 +9,8 @@
 //!
 //! A claim that starts to wait can close a cycle only through its own session. The graph is
 //! therefore built only if some claim waits for that session, which is rare. Lock delays and holds
-//! end by themselves, so the graph has none. It has no suspended lock set either, which is checked
-//! again when it resumes.
+//! end by themselves, so the graph has none. A suspended lock set waits only for its closed locks,
+//! and is checked again when it resumes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,7 +18,7 @@ use crate::domain::entry::Entry;
 use crate::domain::locks::claim::{Claim, ClaimStatus, ClaimTarget};
 use crate::domain::locks::holders::Grant;
 use crate::domain::locks::lock::{Lock, PositionRow};
-use crate::domain::locks::suspension::Maintained;
+use crate::domain::locks::suspension::Suspensions;
 use crate::domain::sessions::session::Session;
 use crate::domain::tables::key::KeyReader;
 use crate::domain::{
@@ -40,6 +40,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         if !self.is_waited_for(session, &wanted)? {
             return Ok(None);
         }
+        let wanted = self.awaited_parts(wanted, &mut Suspensions::default())?;
         // If the graph is too large, the claim is admitted unchecked. The limit is a count, so all members decide alike.
         let Some(mut graph) = self.wait_graph(&BTreeSet::from([session]), &wanted)? else {
             return Ok(None);
@@ -62,17 +63,25 @@ impl<T: Tables> Entry<'_, '_, T> {
         Ok(Some(Rejection::WouldDeadlock { stuck }))
     }
 
-    /// Returns those of these sessions that have a wait which can never be granted, or all of them if the graph is too large to tell.
-    pub(super) fn deadlocked_sessions<'s>(
+    /// Returns those of these queued sets that must end: each whose session is still deadlocked without the earlier ones that
+    /// do. If the graph is too large to tell, that is all of them.
+    pub(super) fn deadlocked_sets(
         &self,
-        mut sessions: BTreeSet<&'s SessionId>,
-    ) -> Result<BTreeSet<&'s SessionId>, Fault> {
+        sets: Vec<(ClaimRef, Claim)>,
+    ) -> Result<Vec<(ClaimRef, Claim)>, Fault> {
+        let sessions = sets.iter().map(|(_, set)| &set.session).collect();
         let Some(mut graph) = self.wait_graph(&sessions, &BTreeMap::new())? else {
-            return Ok(sessions);
+            return Ok(sets);
         };
         graph.reduce();
-        sessions.retain(|id| graph.sessions[*id].waits > 0);
-        Ok(sessions)
+        let mut deadlocked = Vec::new();
+        for (set_ref, set) in sets {
+            if graph.sessions[&set.session].waits > 0 {
+                graph.withdraw(graph.wait_of[&set_ref]);
+                deadlocked.push((set_ref, set));
+            }
+        }
+        Ok(deadlocked)
     }
 
     /// Returns whether any claim, including the new one, may wait for a claim of this session.
@@ -245,14 +254,15 @@ impl<T: Tables> Entry<'_, '_, T> {
         let lock_ref = claim_ref.lock.clone();
         let claim = self.live(&claim_ref)?;
         graph.visited += 1;
-        if self.is_suspended(&claim_ref, &claim, &mut graph.maintained)? {
-            return Ok(());
-        }
         let mode = claim.target.mode();
         let (wait_ref, parts) = if claim.target.is_part() {
             let (set_ref, set) = self.set_of(&claim_ref)?;
             let locks = set.locks(&set_ref)?;
             let parts = locks.iter().map(|(name, mode)| (set_ref.of_lock(name).lock, *mode)).collect();
+            let parts = self.awaited_parts(parts, &mut graph.suspensions)?;
+            if !parts.contains_key(&lock_ref) {
+                return Ok(());
+            }
             (set_ref, parts)
         } else {
             (claim_ref, BTreeMap::from([(lock_ref.clone(), mode)]))
@@ -274,7 +284,7 @@ struct WaitGraph {
     sessions: BTreeMap<SessionId, GraphSession>,
     waits: Vec<GraphWait>,
     wait_of: BTreeMap<ClaimRef, usize>,
-    maintained: Maintained,
+    suspensions: Suspensions,
     /// Number of visited claims.
     visited: u64,
 }
@@ -367,8 +377,33 @@ impl WaitGraph {
     /// Reduces the graph until nothing changes.
     fn reduce(&mut self) {
         let free = self.sessions.iter().filter(|(_, session)| session.waits == 0);
-        let mut free: Vec<_> = free.map(|(id, _)| id.clone()).collect();
-        let mut changed: BTreeSet<_> = self.locks.keys().cloned().collect();
+        self.reduce_from(free.map(|(id, _)| id.clone()).collect(), self.locks.keys().cloned().collect());
+    }
+
+    /// Removes a wait of a deadlocked session from the reduced graph, and reduces that further.
+    fn withdraw(&mut self, wait: usize) {
+        let GraphWait { enqueued: _, session: id, parts, over } = &mut self.waits[wait];
+        let session = self.sessions.entry(id.clone()).or_default();
+        let was_granted = std::mem::replace(over, true);
+        for (name, mode) in &*parts {
+            let Some(lock) = self.locks.get_mut(name) else { continue };
+            if !was_granted {
+                lock.queue.retain(|queued| *queued != wait);
+            } else if let Some(at) =
+                session.holds.iter().position(|(held, units)| held == name && *units == mode.units())
+            {
+                session.holds.swap_remove(at);
+                lock.taken -= mode.units();
+            }
+        }
+        session.waits -= usize::from(!was_granted);
+        let free = Vec::from_iter((session.waits == 0).then(|| id.clone()));
+        let changed = parts.keys().cloned().collect();
+        self.reduce_from(free, changed);
+    }
+
+    /// Releases the locks of the sessions in `free`, advances the queues in `changed`, and goes on with what that enables.
+    fn reduce_from(&mut self, mut free: Vec<SessionId>, mut changed: BTreeSet<LockRef>) {
         loop {
             if let Some(id) = free.pop() {
                 let holds = self.sessions.get_mut(&id).map(|session| std::mem::take(&mut session.holds));

@@ -14,12 +14,15 @@
 //! large one. A part of a lock set is granted only when every part of the set has its turn (`queue`)
 //! and fits.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 
 use crate::domain::entry::Entry;
 use crate::domain::locks::claim::{self, ClaimStatus};
 use crate::domain::locks::holders::{Grant, Holders};
 use crate::domain::locks::queue::{QueueSearch, QueuedClaim};
+use crate::domain::locks::suspension::Suspensions;
 use crate::domain::low_water_marks::Index;
 use crate::domain::machine::OldestTimes;
 use crate::domain::sessions::session::Session;
@@ -29,7 +32,7 @@ use crate::domain::{
     Change, ClaimRef, Fault, Holder, LockKind, LockMode, LockRef, Table, Tables, tables::key, tables::record,
 };
 use crate::limits::{DUE_DELAYS_PER_ENTRY_MAX, PAGE_ROWS_MAX};
-use crate::{ClaimId, FencingToken, LogTime, Revision};
+use crate::{ClaimId, FencingToken, LockName, LogTime, Revision};
 
 /// A lock that is in use, or was a short while ago. A lock without a row is simply free.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -325,30 +328,40 @@ impl<T: Tables> Entry<'_, '_, T> {
     /// Granting a set may put other claims at the head of its locks' queues, so those locks are
     /// checked again.
     pub(crate) fn settle_locks(&mut self) -> Result<(), Fault> {
+        let mut known = Suspensions::default();
+        let mut tried = BTreeSet::new();
         while let Some(lock_ref) = self.unsettled.pop_first() {
-            self.settle_lock(&lock_ref)?;
+            let Some(part) = self.grant_single_claims(&lock_ref, &mut known)? else { continue };
+            // Each of its locks leads to the same set, for which nothing has changed unless a grant has taken a revision.
+            if tried.insert((part.claim_ref.of_lock(&LockName::lock_sets()), self.meta.revision)) {
+                self.grant_set(&part, &mut known)?;
+            }
         }
         Ok(())
     }
 
-    fn settle_lock(&mut self, lock_ref: &LockRef) -> Result<(), Fault> {
+    /// Grants the waiters of a lock up to the first that does not fit, or is part of a set. Returns that part if it fits.
+    fn grant_single_claims(
+        &mut self,
+        lock_ref: &LockRef,
+        known: &mut Suspensions,
+    ) -> Result<Option<QueuedClaim>, Fault> {
         let mut lock = self.used_lock(lock_ref)?;
         let mut search = QueueSearch::default();
         while lock.delay_until.is_none()
-            && let Some(next) = self.next_waiter(lock_ref, &mut lock, &mut search)?
+            && let Some(next) = self.next_waiter(lock_ref, &mut lock, &mut search, known)?
             && lock.admits(next.claim.target.mode())
         {
             let next = if self.bugs().set_piecemeal { next.alone() } else { next };
             if next.claim.target.is_part() {
-                // `grant_set` reads the rows of all its locks. If it grants them, it rewrites them and marks them as unsettled.
                 self.put_lock(lock_ref, &lock);
-                return self.grant_set(&next);
+                return Ok(Some(next));
             }
             self.grant_waiter(&mut lock, next)?;
         }
         self.mark_if_idle(lock_ref, &mut lock);
         self.put_lock(lock_ref, &lock);
-        Ok(())
+        Ok(None)
     }
 
     /// Grants a waiter whose turn it is, at a revision of its own; the caller puts the lock's row.

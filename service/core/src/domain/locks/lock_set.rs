@@ -13,6 +13,7 @@ use crate::domain::locks::claim::{
 };
 use crate::domain::locks::lock::{holders_of, position_of};
 use crate::domain::locks::queue::{QueueSearch, QueuedClaim};
+use crate::domain::locks::suspension::Suspensions;
 use crate::domain::{
     AcquireSet, Change, ClaimRef, Fault, IfHeld, LockMode, Outcome, Rejection, Success, Table, Tables,
     tables::key,
@@ -75,14 +76,15 @@ impl<T: Tables> Entry<'_, '_, T> {
         }
 
         // Every lock is checked before any is changed, so that a rejection leaves no part behind.
-        let mut at_once = true;
+        let mut known = Suspensions::default();
+        let mut at_once = !self.joins_suspended(acquire, &set_ref)?;
         for (name, mode) in locks {
             let lock_ref = set_ref.of_lock(name).lock;
             let lock = self.lock(&lock_ref)?.unwrap_or_default();
             if let Some(refusal) = check_kind(name, &lock, *mode) {
                 return Ok(Err(refusal));
             }
-            if at_once && !self.admits_at_once(&lock_ref, &lock, *mode)? {
+            if at_once && !self.admits_at_once(&lock_ref, &lock, *mode, &mut known)? {
                 at_once = false;
                 if matches!(if_held, IfHeld::Refuse) {
                     if let Some(rejection) = self.check_hold(&lock_ref, &lock)? {
@@ -109,6 +111,13 @@ impl<T: Tables> Entry<'_, '_, T> {
             return Ok(Err(refusal));
         }
         self.begin_set_queued(acquire, &set_ref).map(Ok)
+    }
+
+    /// Returns whether a new set will wait for a maintenance hold, which saves it the search of its queues.
+    fn joins_suspended(&self, acquire: &AcquireSet, set_ref: &ClaimRef) -> Result<bool, Fault> {
+        let locks = acquire.locks.keys().map(|name| set_ref.of_lock(name).lock);
+        Ok(matches!(acquire.if_held, IfHeld::Queue { .. })
+            && self.any_suspends(locks, &mut Suspensions::default())?)
     }
 
     /// Returns a rejection if the set's id is live or has a tombstone on one of its locks.
@@ -221,13 +230,13 @@ impl<T: Tables> Entry<'_, '_, T> {
     }
 
     /// Grants all locks of the set that `waiter` is part of, each at its own revision, if every part has its turn and fits.
-    pub(super) fn grant_set(&mut self, waiter: &QueuedClaim) -> Result<(), Fault> {
+    pub(super) fn grant_set(&mut self, waiter: &QueuedClaim, known: &mut Suspensions) -> Result<(), Fault> {
         let (set_ref, mut set) = self.set_of(&waiter.claim_ref)?;
         let mut parts = Vec::new();
         for (name, mode) in set.locks(&set_ref)? {
             let part_ref = set_ref.of_lock(name);
             let mut lock = self.used_lock(&part_ref.lock)?;
-            let next = self.next_waiter(&part_ref.lock, &mut lock, &mut QueueSearch::default())?;
+            let next = self.next_waiter(&part_ref.lock, &mut lock, &mut QueueSearch::default(), known)?;
             let Some(part) = next.filter(|next| {
                 next.claim_ref == part_ref && next.claim.target.is_part() && lock.admits(*mode)
             }) else {

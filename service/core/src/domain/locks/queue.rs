@@ -3,7 +3,7 @@
 use crate::domain::entry::Entry;
 use crate::domain::locks::claim::{Claim, ClaimTarget};
 use crate::domain::locks::lock::{Lock, PositionRow};
-use crate::domain::locks::suspension::Maintained;
+use crate::domain::locks::suspension::Suspensions;
 use crate::domain::tables::key::KeyReader;
 use crate::domain::tables::{key, record};
 use crate::domain::{ClaimRef, Fault, LockMode, LockRef, Table, Tables};
@@ -26,7 +26,6 @@ pub(super) struct QueueSearch {
     passed: u64,
     /// The queue row of the last waiter that it has seen.
     last_place: Option<Vec<u8>>,
-    maintained: Maintained,
 }
 
 impl QueuedClaim {
@@ -44,13 +43,14 @@ impl<T: Tables> Entry<'_, '_, T> {
         lock_ref: &LockRef,
         lock: &Lock,
         mode: LockMode,
+        known: &mut Suspensions,
     ) -> Result<bool, Fault> {
         if !lock.admits(mode) {
             return Ok(false);
         }
         // A claim that fits still waits for its turn. Otherwise readers could starve a writer.
         Ok(lock.queued == 0
-            || self.next_waiter(lock_ref, &mut lock.clone(), &mut QueueSearch::default())?.is_none())
+            || self.next_waiter(lock_ref, &mut lock.clone(), &mut QueueSearch::default(), known)?.is_none())
     }
 
     /// Returns the waiter whose turn it is, and advances `queue_from`. The caller writes the lock's row.
@@ -59,6 +59,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         lock_ref: &LockRef,
         lock: &mut Lock,
         search: &mut QueueSearch,
+        known: &mut Suspensions,
     ) -> Result<Option<QueuedClaim>, Fault> {
         while search.passed < lock.queued {
             let waiter = match search.last_place.take() {
@@ -69,7 +70,7 @@ impl<T: Tables> Entry<'_, '_, T> {
             };
             search.last_place = Some(waiter.place.clone());
             if search.passed == PASSED_SETS_MAX
-                || !self.is_suspended(&waiter.claim_ref, &waiter.claim, &mut search.maintained)?
+                || !self.is_suspended(&waiter.claim_ref, &waiter.claim, known)?
             {
                 return Ok(Some(waiter));
             }

@@ -97,6 +97,47 @@ fn a_suspended_set_causes_no_deadlock_and_gives_way_if_it_resumes_into_one() {
 }
 
 #[test]
+fn a_cycle_through_a_suspended_set_counts_only_at_its_closed_lock() {
+    for (held, is_deadlock) in [("a", true), ("b", false)] {
+        let waits = [queue_set(&["a", "b"], "set", "s"), queue("c", "inner", "t")];
+        for first in 0..2 {
+            let mut store = store_at(Level::SUSPENSION);
+            store.apply_all([
+                try_lock(held, "outer", "t"),
+                try_lock("c", "own", "s"),
+                close("a", 100),
+                waits[first].clone(),
+            ]);
+            let outcome = store.outcome(waits[1 - first].clone());
+            assert_eq!(matches!(outcome, Err(Rejection::WouldDeadlock { .. })), is_deadlock, "{outcome:?}");
+        }
+    }
+}
+
+#[test]
+fn a_set_that_is_only_behind_a_deadlocked_one_stays() {
+    // In the second case, the first set could be granted, but its session would then wait for ever.
+    for cycle in [
+        vec![try_lock("b", "outer", "t"), queue("a", "inner", "t")],
+        vec![
+            try_own("b", "holder"),
+            try_lock("d", "outer", "t"),
+            queue("b", "inner", "t"),
+            queue("d", "also", "s"),
+        ],
+    ] {
+        let mut store = store_at(Level::SUSPENSION);
+        store.apply_all([
+            close("a", 100),
+            queue_set(&["a", "b"], "first", "s"),
+            queue_set(&["a", "c"], "second", "u"),
+        ]);
+        store.apply_all(cycle);
+        assert_eq!(granted(&store.at(100).tick()), ["second"; 2]);
+    }
+}
+
+#[test]
 fn sets_that_are_too_many_to_check_do_not_resume_into_a_deadlock() {
     let mut store = store_at(Level::SUSPENSION);
     let names: Vec<_> = (0..LOCK_SET_MAX).map(|number| number.to_string()).collect();
