@@ -175,13 +175,11 @@ pub(crate) async fn raise_level(State(app): State<Arc<App>>, request: Request) -
     let (context, body) = Context::without_query(request)?;
     let admin = app.service.cluster_admin(&context.caller).await?;
     let (RaiseLevelRequest { level }, _) = request::json(&context, body).await?;
-    let view = admin.raise_level(Level(level)).await?;
-    if level < view.value.level {
-        let detail =
-            format!("the cluster level is {} and cannot be lowered; nothing was changed", view.value.level);
-        return Err(invalid_field("/level", detail));
+    if Level(level) < Level::FIRST {
+        return Err(invalid_field("/level", "the lowest cluster level is 1".to_owned()));
     }
-    Ok(ok(&view))
+    // A cluster can pass a level by itself, which must not fail the scripts that ask for that level.
+    Ok(ok(&admin.raise_level(Level(level)).await?))
 }
 
 /// `GET /v1/cluster/encryption`: the encryption keys of the cluster and of each member.

@@ -18,10 +18,10 @@ impl Client {
         self.json(Call::get(path::CLUSTER_LEVEL.to_owned())).await
     }
 
-    /// Raises the cluster level permanently. Succeeds without a change if the cluster is at that level.
+    /// Raises the cluster level permanently. Succeeds without a change if the cluster has at least that level.
     ///
     /// # Errors
-    /// `not-caught-up` if a member lacks the level, `invalid-field` if the cluster's level is higher, or the
+    /// `not-caught-up` if a member lacks the level, `invalid-field` if it is 0 or a node of 0.3.0 or earlier is above it, or the
     /// errors of [`cluster_level`](Self::cluster_level).
     pub async fn raise_cluster_level(&self, level: u32) -> Result<Answer<LevelView>, ClientError> {
         let call = Call::new(Method::POST, path::CLUSTER_LEVEL.to_owned(), Replay::ById);

@@ -251,7 +251,8 @@ async fn a_raised_level_keeps_old_builds_from_joining_snapshots_and_backups() ->
     ensure!(shell.text(&["cluster", "raise-level", "2"])?.trim() == "the cluster level is 2");
     ensure!(nodes.raise(0, 2).await.expect(200).value()["level"] == 2);
     ensure!(nodes.raise(0, NEXT).await.expect(200).value()["level"] == NEXT);
-    nodes.raise(0, 1).await.rejected(400, "invalid-field");
+    ensure!(nodes.raise(0, 1).await.expect(200).value()["level"] == NEXT);
+    nodes.raise(0, 0).await.rejected(400, "invalid-field");
 
     // Purges the raise from the log, and makes a snapshot that takes two seconds to send.
     let raised_at = nodes.cluster.metric(0, "holdfast_raft_applied_index").await?;

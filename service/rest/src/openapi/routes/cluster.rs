@@ -153,8 +153,7 @@ pub(super) fn routes() -> Vec<Route> {
             .about(
                 "Fails with `not-caught-up`, which names the members concerned, unless every member reports that it \
                  supports the level. Afterwards, builds that do not support it can neither start on a member's \
-                 data nor join. Requesting the current level changes nothing, and a lower one fails with \
-                 `invalid-field`.",
+                 data nor join. Requesting the current level or a lower one changes nothing.",
             )
             .administers()
             .takes::<RaiseLevelRequest>(sent(&RaiseLevelRequest { level: 1 }))
