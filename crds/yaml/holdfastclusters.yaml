@@ -109,7 +109,7 @@ spec:
                           Seconds for which the new cluster grants no session or lock, so that the leases
                           of the old one run out. Defaults to the longest TTL plus lock delay among the
                           backup's sessions, and at least 30; with `move`, to 0. Unless it is 0, the
-                          cluster starts at level 5.
+                          cluster starts at level 5 or above.
                         format: int32
                         maximum: 2592000.0
                         minimum: 0.0
@@ -512,7 +512,7 @@ spec:
                           Seconds for which the new cluster grants no session or lock, so that the leases
                           of the old one run out. Defaults to the longest TTL plus lock delay among the
                           backup's sessions, and at least 30; with `move`, to 0. Unless it is 0, the
-                          cluster starts at level 5.
+                          cluster starts at level 5 or above.
                         format: int32
                         maximum: 2592000.0
                         minimum: 0.0

@@ -66,7 +66,7 @@ pub(super) fn routes() -> Vec<Route> {
         Route::post("/v1/sessions/{session}/keepalive", "renewSession", "Send a keepalive for a session")
             .needs("owner")
             .about(
-                "Send a keepalive every third of the TTL. Count the lease from the time you *sent* the last \
+                "Send a keepalive every fifth of the TTL. Count the lease from the time you *sent* the last \
                  successful keepalive, never from the time its response arrived.",
             )
             .asks_the_leader()
