@@ -44,6 +44,12 @@ impl<T: Tables> View<'_, T> {
     pub fn has_replay(&self, replay: &ReplayKey) -> Result<bool, Fault> {
         Ok(self.tables().get(Table::Replay, &key::replay(&replay.scope))?.is_some())
     }
+
+    /// Returns the fingerprint in the record of a scope, which may have expired.
+    pub fn replay_fingerprint(&self, scope: &[u8; 32]) -> Result<Option<[u8; 32]>, Fault> {
+        let stored: Option<Replay> = record::read(self.tables(), Table::Replay, &key::replay(scope))?;
+        Ok(stored.map(|stored| stored.fingerprint))
+    }
 }
 
 impl<T: Tables> Entry<'_, '_, T> {

@@ -108,6 +108,11 @@ impl Authenticated {
     pub fn owner_of_keys(&self) -> Option<&holdfast_core::access::Subject> {
         self.requester.subject().or(self.former_subject.as_ref())
     }
+
+    /// Returns whether its credential may have a subject in one attempt of a request, and be served without one in another.
+    pub const fn may_change_subject(&self) -> bool {
+        !self.requester.is_enforced && (self.requester.principal().is_some() || self.ignored.is_some())
+    }
 }
 
 /// The metrics of authentication.

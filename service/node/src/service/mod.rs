@@ -20,6 +20,7 @@ mod etcd;
 mod forward;
 mod history;
 mod holds;
+mod key_owner;
 mod kv;
 mod leadership;
 mod local_apply;

@@ -16,7 +16,7 @@ use http::Method;
 use crate::authentication::{Identified, closing, is_public};
 use crate::connection::OVERFLOW_TIMEOUT;
 use crate::error::ApiError;
-use crate::request::{Admitted, BATCH_BODY_BYTES_MAX, TXN_BODY_BYTES_MAX, conditions};
+use crate::request::{Admitted, BATCH_BODY_BYTES_MAX, TXN_BODY_BYTES_MAX, conditions, idempotency};
 use crate::respond::{self, node_header};
 use crate::{App, browser};
 
@@ -154,7 +154,11 @@ async fn handle(
         Ok(()) => conditions::reject_unsupported(&mut request, route).await,
         forbidden => forbidden,
     };
-    let mut response = match checked {
+    let prepared = match checked {
+        Ok(()) => idempotency::register_key(&app.service, &admitted.caller, &mut request, route).await,
+        rejected => rejected,
+    };
+    let mut response = match prepared {
         Ok(()) => next.run(*request).await,
         Err(error) => error.into_response(),
     };

@@ -21,7 +21,7 @@ mod route;
 mod routes;
 mod unions;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::LazyLock;
 
 use holdfast_api::access::AccessStatus;
@@ -175,18 +175,28 @@ fn error_response(codes: &[ErrorCode], problem: &Value) -> Value {
     })
 }
 
-/// Returns whether a route of the API has a handler for a method.
-pub(crate) fn has_operation(method: &http::Method, path: &str) -> bool {
-    static ALL: LazyLock<Vec<(&str, &str)>> = LazyLock::new(|| {
+/// Returns the errors of an operation, if a route of the API has a handler for the method.
+fn errors_of(method: &http::Method, path: &str) -> Option<&'static BTreeSet<ErrorCode>> {
+    static ALL: LazyLock<Vec<(&str, &str, BTreeSet<ErrorCode>)>> = LazyLock::new(|| {
         routes::all()
             .into_iter()
             .flat_map(|group| group.routes)
-            .map(|route| (route.method, route.path))
+            .map(|route| (route.method, route.path, route.errors))
             .collect()
     });
     let method = if method == http::Method::HEAD { "GET" } else { method.as_str() };
     let path = path.replace("{*", "{");
-    ALL.iter().any(|known| known.1 == path && known.0.to_ascii_uppercase() == method)
+    ALL.iter().find(|known| known.1 == path && known.0.to_ascii_uppercase() == method).map(|known| &known.2)
+}
+
+/// Returns whether a route of the API has a handler for a method.
+pub(crate) fn has_operation(method: &http::Method, path: &str) -> bool {
+    errors_of(method, path).is_some()
+}
+
+/// Returns whether an operation recognizes a retry by its `Idempotency-Key`.
+pub(crate) fn replays(method: &http::Method, path: &str) -> bool {
+    errors_of(method, path).is_some_and(|errors| errors.contains(&ErrorCode::IdempotencyKeyReused))
 }
 
 /// The example on the page of a code.

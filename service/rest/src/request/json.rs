@@ -8,7 +8,7 @@ use serde::de::DeserializeOwned;
 
 use crate::error::ApiError;
 use crate::explain::public_prefix;
-use crate::request::{Context, FORM, JSON_BYTES_MAX, body, invalid_field};
+use crate::request::{Context, FORM, JSON_BYTES_MAX, body, invalid_field, text_header};
 
 /// The UTF-8 byte order mark, which Windows tools write at the start of a file.
 const BOM: &[u8] = b"\xEF\xBB\xBF";
@@ -190,7 +190,7 @@ fn corrected_command(context: &Context, body: &[u8]) -> Option<String> {
     let prefix = public_prefix(&context.headers).unwrap_or_default();
     let mut headers = String::new();
     for name in [header::IDEMPOTENCY_KEY, "If-Match", "If-None-Match", header::GUARD, header::MANAGED_BY] {
-        if let Some(value) = context.text_header(name).ok()? {
+        if let Some(value) = text_header(&context.headers, name).ok()? {
             headers.push_str(&format!(" -H {}", quoted(&format!("{name}: {value}"))));
         }
     }

@@ -1,6 +1,7 @@
 //! Reading requests: bodies within their limits, and headers and names as validated types.
 
 pub(super) mod conditions;
+pub(super) mod idempotency;
 mod json;
 pub(super) mod target;
 
@@ -12,7 +13,7 @@ use axum::extract::Request;
 use bytes::Bytes;
 use holdfast_api::config::WriteGuard;
 use holdfast_api::{ErrorCode, Problem, header};
-use holdfast_core::domain::{Guard, ReplayKey};
+use holdfast_core::domain::Guard;
 use holdfast_core::{ConfigKey, FencingToken, InvalidName, NamespaceName, Revision, limits};
 use holdfast_node::auth::Authenticated;
 use holdfast_node::service::{Caller, Permit};
@@ -23,6 +24,7 @@ use serde_json::{Map, Value};
 use sha2::{Digest, Sha256};
 use tokio::time::Instant;
 
+use self::idempotency::RegisteredKey;
 use crate::error::{self, ApiError};
 use crate::relay::HttpRelay;
 use crate::{lock_names, respond};
@@ -48,9 +50,6 @@ const BODY_TIMEOUT: Duration = Duration::from_secs(20);
 const BODY_SLOW_AFTER: Duration = Duration::from_millis(250);
 /// The largest idempotency key: a UUID with a prefix is far shorter.
 pub(super) const IDEMPOTENCY_KEY_BYTES_MAX: usize = 256;
-
-/// The first part of every idempotency scope and derived id, as in the records that earlier releases stored.
-const SCOPE: &[u8] = b"anonymous";
 
 /// The request extension of an admitted request.
 #[derive(Clone)]
@@ -96,6 +95,7 @@ pub(crate) struct Context {
     /// The path and query, as sent.
     pub(crate) uri: Uri,
     pub(crate) headers: Arc<HeaderMap>,
+    registered_key: Option<RegisteredKey>,
     /// Whether a key of the request need not be a path.
     any_key: bool,
 }
@@ -106,9 +106,21 @@ impl Context {
         let (mut parts, body) = request.into_parts();
         let Admitted { caller, relay } =
             parts.extensions.remove().expect("every request is admitted before it is handled");
+        let registered_key = parts.extensions.remove();
         let headers = Arc::new(parts.headers);
         relay.set_head(&parts.method, parts.uri.clone(), Arc::clone(&headers));
-        (Self { caller, relay, method: parts.method, uri: parts.uri, headers, any_key: false }, body)
+        (
+            Self {
+                caller,
+                relay,
+                method: parts.method,
+                uri: parts.uri,
+                headers,
+                registered_key,
+                any_key: false,
+            },
+            body,
+        )
     }
 
     /// Like [`Self::split`], for a request that names config keys. It takes `any_key` out of the query.
@@ -144,75 +156,15 @@ impl Context {
         }
     }
 
-    /// The value of a header that may be sent at most once.
-    fn single_header(&self, name: &str) -> Result<Option<&HeaderValue>, ApiError> {
-        let mut values = self.headers.get_all(name).iter();
-        match (values.next(), values.next()) {
-            (value, None) => Ok(value),
-            (_, Some(_)) => Err(invalid_header(name, "must not be sent more than once")),
-        }
-    }
-
     /// The text of an ASCII header, if it is there.
     pub(crate) fn header(&self, name: &str) -> Result<Option<&str>, ApiError> {
-        let text = self.single_header(name)?.map(HeaderValue::to_str).transpose();
+        let text = single_header(&self.headers, name)?.map(HeaderValue::to_str).transpose();
         text.map_err(|_| invalid_header(name, "must contain only visible ASCII characters"))
-    }
-
-    /// A header of free text, in UTF-8 (curl, Go) or else in Latin-1 (Python, JavaScript).
-    fn text_header(&self, name: &str) -> Result<Option<String>, ApiError> {
-        let Some(bytes) = self.single_header(name)?.map(HeaderValue::as_bytes) else { return Ok(None) };
-        let latin_1 = |_| bytes.iter().copied().map(char::from).collect();
-        let text: String = std::str::from_utf8(bytes).map_or_else(latin_1, str::to_owned);
-        if text.chars().any(|c| c.is_control() && c != '\t') {
-            return Err(invalid_header(name, "must be UTF-8 or Latin-1 text without control characters"));
-        }
-        Ok(Some(text))
-    }
-
-    /// The `Idempotency-Key`, if one was sent. That of a subject is hashed with the subject, so no two subjects share a key.
-    ///
-    /// The relay gets the same key, so that a retry finds its record whichever release the leader runs.
-    pub(crate) fn idempotency_key(&self) -> Result<Option<String>, ApiError> {
-        let Some(key) = self.text_header(header::IDEMPOTENCY_KEY)? else { return Ok(None) };
-        let key = key.trim().trim_matches('"').trim();
-        if key.is_empty() || key.len() > IDEMPOTENCY_KEY_BYTES_MAX {
-            return Err(invalid_header(
-                header::IDEMPOTENCY_KEY,
-                &format!("must be 1 to {IDEMPOTENCY_KEY_BYTES_MAX} bytes long"),
-            ));
-        }
-        let Some(subject) = self.caller.authenticated().owner_of_keys() else {
-            return Ok(Some(key.to_owned()));
-        };
-        let key = hex(&digest(&[subject.as_str().as_bytes(), key.as_bytes()]));
-        self.relay.set_idempotency_key(&key);
-        Ok(Some(key))
-    }
-
-    /// The replay key of this request, if it carries an `Idempotency-Key`.
-    ///
-    /// The scope identifies the caller, the resource and the key. The fingerprint covers everything that
-    /// determines the request's effect.
-    pub(crate) fn replay_key(&self, namespace: &str, body: &[u8]) -> Result<Option<ReplayKey>, ApiError> {
-        let Some(key) = self.idempotency_key()? else { return Ok(None) };
-        let scope = digest(&[
-            SCOPE,
-            namespace.as_bytes(),
-            self.method.as_str().as_bytes(),
-            self.uri.path().as_bytes(),
-            key.as_bytes(),
-        ]);
-        let mut parts: Vec<&[u8]> = vec![self.uri.query().unwrap_or("").as_bytes(), body];
-        for name in ["content-type", "if-match", "if-none-match", header::GUARD, header::MANAGED_BY] {
-            parts.push(self.headers.get(name).map_or(b"", |value| value.as_bytes()));
-        }
-        Ok(Some(ReplayKey { scope, fingerprint: digest(&parts) }))
     }
 
     /// Returns the `Holdfast-Managed-By` header, or an empty string if it is absent.
     pub(crate) fn managed_by(&self) -> Result<String, ApiError> {
-        let Some(text) = self.text_header(header::MANAGED_BY)? else { return Ok(String::new()) };
+        let Some(text) = text_header(&self.headers, header::MANAGED_BY)? else { return Ok(String::new()) };
         let text = text.trim();
         if text.len() > limits::MANAGED_BY_BYTES_MAX {
             let why = format!("must be at most {} bytes long", limits::MANAGED_BY_BYTES_MAX);
@@ -223,28 +175,36 @@ impl Context {
 
     /// The guard of a write.
     pub(crate) fn guard(&self) -> Result<Option<Guard>, ApiError> {
-        let Some(text) = self.text_header(header::GUARD)? else { return Ok(None) };
+        let Some(text) = text_header(&self.headers, header::GUARD)? else { return Ok(None) };
         let WriteGuard { kind, name, token } = text
             .parse::<WriteGuard>()
             .map_err(|invalid| invalid_header(header::GUARD, &invalid.to_string()))?;
         let token = FencingToken::of_grant(Revision::new(token));
         Ok(Some(Guard { lock: lock_names::lock_name(kind, name)?, token }))
     }
-
-    /// Returns a server-chosen id. It is derived from the idempotency key if there is one, so that a retry
-    /// gets the same id, and is random otherwise.
-    pub(crate) fn chosen_id(&self) -> Result<String, ApiError> {
-        let bytes: [u8; 32] = match self.idempotency_key()? {
-            Some(key) => {
-                digest(&[SCOPE, self.method.as_str().as_bytes(), self.uri.path().as_bytes(), key.as_bytes()])
-            }
-            None => rand::random(),
-        };
-        Ok(hex(&bytes[..16]))
-    }
 }
 
 pub(crate) use holdfast_node::backup::hex;
+
+/// The value of a header that may be sent at most once.
+fn single_header<'h>(headers: &'h HeaderMap, name: &str) -> Result<Option<&'h HeaderValue>, ApiError> {
+    let mut values = headers.get_all(name).iter();
+    match (values.next(), values.next()) {
+        (value, None) => Ok(value),
+        (_, Some(_)) => Err(invalid_header(name, "must not be sent more than once")),
+    }
+}
+
+/// A header of free text, in UTF-8 (curl, Go) or else in Latin-1 (Python, JavaScript).
+fn text_header(headers: &HeaderMap, name: &str) -> Result<Option<String>, ApiError> {
+    let Some(bytes) = single_header(headers, name)?.map(HeaderValue::as_bytes) else { return Ok(None) };
+    let latin_1 = |_| bytes.iter().copied().map(char::from).collect();
+    let text: String = std::str::from_utf8(bytes).map_or_else(latin_1, str::to_owned);
+    if text.chars().any(|c| c.is_control() && c != '\t') {
+        return Err(invalid_header(name, "must be UTF-8 or Latin-1 text without control characters"));
+    }
+    Ok(Some(text))
+}
 
 /// Hashes the parts with SHA-256, each prefixed with its length so that the encoding is unambiguous.
 pub(crate) fn digest(parts: &[&[u8]]) -> [u8; 32] {

@@ -135,6 +135,7 @@ operations! {
     21 => super::apis::GetSettings,
     22 => super::operating::Operate,
     23 => super::operating::CopyIndex,
+    24 => super::key_owner::RegisterKey,
     31 => read::FollowerReadIndex,
     32 => namespaces::GetNamespace,
     33 => namespaces::ListNamespaces,

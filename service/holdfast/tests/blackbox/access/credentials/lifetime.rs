@@ -86,6 +86,32 @@ async fn in_permissive_mode_a_retry_after_the_end_of_its_credential_has_no_secon
 }
 
 #[tokio::test]
+async fn in_permissive_mode_a_retry_finds_its_first_attempt_with_or_without_a_subject() -> Result<()> {
+    let cluster = Cluster::start_secure(2, AccessMode::Permissive).await?;
+    let write = async |node: usize, token: &str, key: &str| {
+        let url = cluster.nodes()[node].api_url();
+        let put = cluster.http().put(url.clone() + &path::config_key("default", key)).body("1");
+        let post = cluster.http().post(url + path::SESSIONS).json(&json!({ "ttl_ms": 600_000 }));
+        let put = put.bearer_auth(token).header("Idempotency-Key", key).send().await?.error_for_status()?;
+        let (_, session) = send(post.bearer_auth(token).header("Idempotency-Key", key)).await?;
+        anyhow::Ok((put.headers()["etag"].clone(), session["id"].as_str().unwrap().to_owned()))
+    };
+    let token = "a-token-that-is-created-and-deleted";
+    let before_creation = write(0, token, "a").await?;
+    cluster.put_record(&token_record("app", token)).await?;
+    assert_eq!(write(1, token, "a").await?, before_creation);
+
+    let before_deletion = write(1, token, "b").await?;
+    let of_other_subject = write(0, &cluster.create_token("other").await?, "b").await?;
+    assert!(of_other_subject.0 != before_deletion.0 && of_other_subject.1 != before_deletion.1);
+    cluster.admin()?.delete_record::<Token>("app").await?;
+    for node in 0..2 {
+        assert_eq!(write(node, token, "b").await?, before_deletion);
+    }
+    Ok(())
+}
+
+#[tokio::test]
 async fn watch_resumes_after_expiry() -> Result<()> {
     let issuer = MockIssuer::start().await?;
     let cluster = start(1, &issuer, &[]).await?;

@@ -1,0 +1,75 @@
+//! Decides whose idempotency key a request uses in mode `permissive`.
+//!
+//! Each subject has its own keys. But that mode also serves a credential that it cannot identify, so one attempt of a write can
+//! have a subject and the next none. The first attempt therefore registers the key that it uses, and the others find it there.
+
+use futures_util::future::BoxFuture;
+use holdfast_core::access::Requester;
+use holdfast_core::domain::{Command, Rejection, ReplayKey};
+use serde::{Deserialize, Serialize};
+
+use crate::service::forward::{Lane, Operation};
+use crate::service::route::Effect;
+use crate::service::{Caller, Result, Service, ServiceError};
+
+/// The hash of an idempotency key and its subject.
+type OwnedKey = [u8; 32];
+
+/// What an attempt without a subject registers.
+const NO_OWNER: OwnedKey = [0; 32];
+
+/// Registers the key of an attempt unless an earlier one has, and returns the key that this attempt must use.
+#[derive(Serialize, Deserialize)]
+pub(super) struct RegisterKey {
+    /// Identifies the attempts of one write, whatever their subject.
+    scope: [u8; 32],
+    key: Option<OwnedKey>,
+}
+
+impl Operation for RegisterKey {
+    type Output = Option<OwnedKey>;
+
+    fn effect(&self) -> Effect {
+        Effect::Idempotent
+    }
+
+    fn lane(&self) -> Lane {
+        Lane::Write
+    }
+
+    async fn execute(&self, leader: &Service, _: &Requester) -> Result<Option<OwnedKey>> {
+        // An idempotency record keeps the first fingerprint of its scope, for as long as the record of the write lasts.
+        let replay = ReplayKey { scope: self.scope, fingerprint: self.key.unwrap_or(NO_OWNER) };
+        match leader.propose(&Requester::ANONYMOUS, Command::Tick, Some(replay), self.effect()).await {
+            Err(ServiceError::RejectedUnderKey(rejection)) if *rejection == Rejection::ReplayKeyReused => {}
+            registered => return registered.map(|_| self.key),
+        }
+        Ok(match leader.raft.read(|view| view.replay_fingerprint(&self.scope))? {
+            Some(NO_OWNER) => None,
+            // Two subjects never share a key.
+            first => self.key.or(first),
+        })
+    }
+}
+
+impl Service {
+    /// Returns the key under which the attempts of a write find each other: that of a subject, or `None` for the key as it was
+    /// sent. `key` is what this attempt would use by itself.
+    pub async fn register_key(
+        &self,
+        caller: &Caller,
+        scope: [u8; 32],
+        key: Option<OwnedKey>,
+    ) -> Result<Option<OwnedKey>> {
+        let register = &RegisterKey { scope, key };
+        let attempt = move |executor| async move {
+            match self.call(caller, executor, register).await {
+                // The leader runs an earlier release.
+                Err(ServiceError::Unsupported) => Ok(key),
+                result => result,
+            }
+        };
+        let routed: BoxFuture<'_, _> = Box::pin(self.route(caller, register.effect(), attempt));
+        routed.await
+    }
+}
