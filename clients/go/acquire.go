@@ -93,16 +93,17 @@ func (c *claim) hasEnded(err error) bool {
 
 // newClaim puts a claim at the end of its session's queue, without sending it.
 func (a acquisition) newClaim(ctx context.Context) (*claim, error) {
-	c := &claim{client: a.Client, id: randomID(), ownsSession: a.session == nil, untrack: func(error) {}, ended: make(chan struct{})}
-	c.path = a.path(a.parent...) + "/" + c.id
+	c := &claim{client: a.Client, ownsSession: a.session == nil, untrack: func(error) {}, ended: make(chan struct{})}
 	c.want = &want{
 		lockOptions: a.lockOptions,
+		id:          randomID(),
 		locks:       a.locks,
 		goroutine:   a.currentGoroutine(),
 		cancelledBy: a.cancellers(ctx),
 		settled:     make(chan struct{}),
 		wake:        make(chan struct{}, 1),
 	}
+	c.path = a.path(a.parent...) + "/" + c.id
 	if c.ownsSession {
 		// A claim with ttl_ms would save this request. But the program can put other locks into the claim's session, and
 		// a forced release of that claim would then free them all before their holders know.

@@ -8,8 +8,11 @@ import (
 	"sync"
 )
 
-// wants orders the goroutines that share a session, and finds deadlocks among them. The server knows only
-// sessions.
+// holdingMax is the most claims that the field "holding" can name.
+const holdingMax = 64
+
+// wants orders the goroutines that share a session, and finds deadlocks among them. The server sees only the
+// first waiter of a session for each lock.
 type wants struct {
 	mutex sync.Mutex // also guards the fields of a want that change
 	all   []*want    // the oldest first
@@ -18,6 +21,7 @@ type wants struct {
 // want is the locks that a goroutine holds or waits for. It is also a key in the context of the grant.
 type want struct {
 	lockOptions
+	id          string // of the claim
 	locks       lockModes
 	goroutine   goroutine
 	cancelledBy []*want       // the locks whose end is certain to cancel the wait
@@ -62,6 +66,51 @@ func (ws *wants) remove(w *want) {
 // owns reports whether the caller of w has acquired other, or works under it.
 func (w *want) owns(other *want) bool {
 	return other.held && (slices.Contains(w.cancelledBy, other) || w.goroutine.is(other.goroutine))
+}
+
+// holding returns the field "holding" of a wait, or nil if the server cannot take it. That names the locks of the
+// caller, and those of the goroutines behind it. It also names the locks in its way: the server then does not queue
+// the wait, so that their holders can pass it.
+func (ws *wants) holding(w *want) []string {
+	ws.mutex.Lock()
+	defer ws.mutex.Unlock()
+	var holders, waiters []*want
+	for _, other := range ws.all {
+		if other.session == w.session && other.held {
+			holders = append(holders, other)
+		} else if other.session == w.session && other.waits() {
+			waiters = append(waiters, other)
+		}
+	}
+	kept := map[*want]bool{}
+	for known := -1; known < len(kept); {
+		known = len(kept)
+		closed := lockModes{}
+		for holder := range kept {
+			maps.Copy(closed, holder.locks)
+		}
+		for _, waiter := range waiters {
+			if waiter != w && !waiter.locks.overlaps(closed) {
+				continue
+			}
+			maps.Copy(closed, waiter.locks)
+			for _, holder := range holders {
+				if waiter.owns(holder) {
+					kept[holder] = true
+				}
+			}
+		}
+	}
+	ids := []string{}
+	for _, holder := range holders {
+		if kept[holder] || holder.locks.overlaps(w.locks) {
+			ids = append(ids, holder.id)
+		}
+	}
+	if len(ids) > holdingMax || w.session.lacksHolding.Load() {
+		return nil
+	}
+	return ids
 }
 
 // isNested reports whether w is certain to conflict with locks that are released only after its wait.

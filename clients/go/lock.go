@@ -110,7 +110,7 @@ func (m Mode) fields() map[string]any {
 type claim struct {
 	*want
 	client      *Client
-	id, path    string
+	path        string
 	ownsSession bool
 	mayExist    bool // whether a request may have created it on the server
 	entries     []listedClaim

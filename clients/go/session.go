@@ -32,6 +32,7 @@ type Session struct {
 	ctx           context.Context // ends before the lease while the session is closing
 	claims        sync.Map        // the set of each *claim that has not ended
 	deleted       atomic.Bool     // by any of the calls that close it
+	lacksHolding  atomic.Bool     // whether a node has rejected the field "holding"
 }
 
 // NewSession creates a session. ctx limits only this call.

@@ -24,6 +24,10 @@ func (a acquisition) put(ctx context.Context, c *claim) (*response, error) {
 	failed := errors.As(err, &e)
 	// Only a definite rejection of every attempt leaves no claim behind that could still be granted.
 	c.mayExist = c.mayExist || !failed || e.Applied != AppliedNo
+	if failed && e.Code == "invalid-field" && e.pointer == "/holding" {
+		c.session.lacksHolding.Store(true)
+		return a.put(ctx, c)
+	}
 	if failed && e.Code == "claim-ended" && e.reason == "timed-out" {
 		return nil, waitTimeout() // the response that said so was lost
 	}
@@ -45,6 +49,12 @@ func (a acquisition) request(c *claim) request {
 			r.waitEnd = now.Add(min(longest, firstWaitMax))
 		}
 		fields["keep_waiting"] = !isLast
+		// A session that was created for this claim has no other yet.
+		if !c.ownsSession {
+			if ids := a.wants.holding(c.want); ids != nil {
+				fields["holding"] = ids
+			}
+		}
 	}
 	if a.label != "" {
 		fields["label"] = a.label

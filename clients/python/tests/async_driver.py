@@ -110,7 +110,7 @@ async def execute(command):
         case "work":
             workers.append(asyncio.create_task(work(command)))
         case "nest":
-            async with driver.claim(command), driver.claim(command):
+            async with driver.claim(command), driver.claim(command.nested()):
                 pass
         case "interrupt":
             return await interrupt(command)

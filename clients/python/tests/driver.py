@@ -114,7 +114,7 @@ def execute(command):
         case "work":
             threading.Thread(target=work, args=(command,), daemon=True).start()
         case "nest":
-            with driver.claim(command), driver.claim(command):
+            with driver.claim(command), driver.claim(command.nested()):
                 pass
         case "interrupt":
             return interrupt(command)

@@ -20,6 +20,7 @@ SHORT_WORK = 0.001
 class Command:
     op: str
     lock: str | None = None
+    inner: str | None = None
     session: str | None = None
     also: list[str] | None = None
     shared: bool = False
@@ -57,6 +58,9 @@ class Command:
         journal = os.open(os.environ["DRIVER_JOURNAL"], os.O_WRONLY | os.O_APPEND | os.O_CREAT, 0o644)
         os.write(journal, json.dumps(entry).encode() + b"\n")
         os.close(journal)
+
+    def nested(self):
+        return replace(self, lock=self.inner or self.lock)
 
     def on_lock(self, suffix):
         return replace(self, lock=f"{self.lock}/{suffix}")

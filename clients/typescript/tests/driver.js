@@ -141,7 +141,10 @@ const commands = {
   downgrade: (command) => locks.get(command.lock).downgrade(),
   release: (command) => locks.get(command.lock).release(),
   work: (command) => void work(command),
-  nest: (command) => inBlock(command, undefined, ({ signal }) => inBlock(command, signal, () => undefined)),
+  nest(command) {
+    const inner = { ...command, lock: command.inner ?? command.lock };
+    return inBlock(command, undefined, ({ signal }) => inBlock(inner, signal, () => undefined));
+  },
   async interrupt(command) {
     const run = (index, signal, block) => inBlock({ ...command, lock: `${command.lock}/${index}` }, signal, block);
     return { interrupted: await interruptRounds(command.rounds, command.seed ?? 0, run) };

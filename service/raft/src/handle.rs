@@ -137,7 +137,9 @@ impl From<Fault> for ReadError {
 /// Returns a command's priority. Commands that free resources go before new work, and are admitted under overload.
 fn priority_of(command: &Command) -> ProposalPriority {
     match command {
-        Command::As { command, .. } | Command::Annotated { command, .. } => priority_of(command),
+        Command::As { command, .. }
+        | Command::Annotated { command, .. }
+        | Command::Holding { command, .. } => priority_of(command),
         // An overload must neither delay the revocation of its cause nor let issuer keys go stale.
         Command::Access(_) => ProposalPriority::High,
         Command::EndSession { .. }

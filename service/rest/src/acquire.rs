@@ -6,7 +6,7 @@ use axum::response::Response;
 use holdfast_api::ErrorCode;
 use holdfast_api::claims::{ClaimView, HeldClaim, QueuedClaim};
 use holdfast_api::lock_sets::{HeldLock, HeldSet, LockSetView, QueuedLock, QueuedSet};
-use holdfast_core::domain::{Acquire, AcquireSet, ClaimRef, Holder, LockRef};
+use holdfast_core::domain::{ClaimRef, Holder, LockRef};
 use holdfast_core::{ClaimId, FencingToken, LockName, SessionId};
 use holdfast_node::service::{Acquired, Acquisition, Positions, Revised, Tokens};
 use http::StatusCode;
@@ -35,11 +35,8 @@ pub(super) async fn acquire(
     sent: &(impl Serialize + Sync),
 ) -> Result<Response, ApiError> {
     context.relay.shrink_body(sent);
-    let (Acquisition::Claim(Acquire { label, .. })
-    | Acquisition::WithHold(Acquire { label, .. }, _)
-    | Acquisition::Set(AcquireSet { label, .. })) = &acquisition;
     let claim = acquisition.claim().claim;
-    let label = label.clone();
+    let label = acquisition.label().to_owned();
     let locks = acquisition.locks();
     let acquired = match kind {
         AcquireKind::Repeatable => app.service.acquire(&context.caller, acquisition).await,

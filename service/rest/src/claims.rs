@@ -1,5 +1,6 @@
 //! Claim routes: acquire, read and release. Election candidates use the same handlers.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use axum::extract::{Path, Request, State};
@@ -31,7 +32,7 @@ pub(crate) struct ClaimQuery {
     release: Option<String>,
 }
 
-/// A [`ClaimRequest`](holdfast_api::claims::ClaimRequest) and its minimum hold, for which that public type has no room.
+/// A [`ClaimRequest`](holdfast_api::claims::ClaimRequest) and the later fields, for which that public type has no room.
 #[derive(Clone, serde::Serialize, serde::Deserialize)]
 #[serde(deny_unknown_fields, expecting = "struct ClaimRequest")]
 struct ClaimBody {
@@ -45,9 +46,11 @@ struct ClaimBody {
     #[serde(default)]
     keep_waiting: bool,
     label: Option<String>,
-    /// A request that is relayed to the first release must not have this field.
+    /// A request that is relayed to the first release must have neither this field nor the next.
     #[serde(skip_serializing)]
     min_hold_ms: Option<u64>,
+    #[serde(skip_serializing)]
+    holding: Option<Vec<String>>,
 }
 
 /// The route of all claims of a lock, or of all candidates of an election.
@@ -85,7 +88,7 @@ async fn put_claim(
     }
     let (sent, _) = request::json::<ClaimBody>(&context, body).await?;
     let request = released.map_or(AcquireKind::Repeatable, AcquireKind::After);
-    acquire::acquire(&app, &context, acquisition(claim, &sent)?, request, &sent).await
+    acquire::acquire(&app, &context, acquisition(&app, claim, &sent)?, request, &sent).await
 }
 
 /// `POST …/claims`: acquires the lock with an id that this node chooses before it forwards the request.
@@ -102,7 +105,7 @@ async fn create(
     let keyed = context.idempotency_key()?.is_some();
     let (sent, _) = request::json::<ClaimBody>(&context, body).await?;
     context.relay.put_at(&location);
-    let acquisition = acquisition(claim.clone(), &sent)?;
+    let acquisition = acquisition(&app, claim.clone(), &sent)?;
     // Such a client asks to stay queued without a request, and can find the claim through its session.
     let outlives_request = sent.keep_waiting && sent.session.is_some();
     let result = if keyed || outlives_request {
@@ -129,9 +132,15 @@ pub(super) fn reserved(what: &str) -> ApiError {
 }
 
 /// Validates the body of an acquire request.
-fn acquisition(claim: ClaimRef, sent: &ClaimBody) -> Result<Acquisition, ApiError> {
-    let ClaimBody { session, ttl_ms, mode, permits, of, wait_ms, keep_waiting, label, min_hold_ms } =
+fn acquisition(app: &App, claim: ClaimRef, sent: &ClaimBody) -> Result<Acquisition, ApiError> {
+    let ClaimBody { session, ttl_ms, mode, permits, of, wait_ms, keep_waiting, label, min_hold_ms, holding } =
         sent.clone();
+    if session.is_none() && holding.is_some() {
+        return Err(invalid_field(
+            "/holding",
+            "holding names claims of an existing session, so it requires session",
+        ));
+    }
     let owner = match (session, ttl_ms) {
         (Some(session), None) => ClaimOwner::Session(SessionId::new(session)?),
         (None, Some(ttl_ms)) => ClaimOwner::OwnSession {
@@ -157,13 +166,23 @@ fn acquisition(claim: ClaimRef, sent: &ClaimBody) -> Result<Acquisition, ApiErro
     let if_held = if_held(wait_ms, keep_waiting)?;
     let label = short_text("/label", label.unwrap_or_default(), limits::LABEL_BYTES_MAX)?;
     let acquire = Acquire { claim, owner, mode, if_held, label };
-    match in_range("/min_hold_ms", min_hold_ms.unwrap_or(0), 0, limits::MIN_HOLD_MS_MAX)? {
-        0 => Ok(Acquisition::Claim(acquire)),
+    let acquisition = match in_range("/min_hold_ms", min_hold_ms.unwrap_or(0), 0, limits::MIN_HOLD_MS_MAX)? {
+        0 => Acquisition::Claim(acquire),
         _ if acquire.claim.lock.lock.as_election().is_some() => {
-            Err(invalid_field("/min_hold_ms", "a minimum hold is only for locks, not for elections"))
+            return Err(invalid_field("/min_hold_ms", "a minimum hold is only for locks, not for elections"));
         }
-        min_hold_ms => Ok(Acquisition::WithHold(acquire, min_hold_ms)),
-    }
+        min_hold_ms => Acquisition::WithHold(acquire, min_hold_ms),
+    };
+    Ok(app.service.while_holding(acquisition, holding.map(held_claims).transpose()?))
+}
+
+/// Validates the field `holding`. The ids need not be live: a claim can end while the request is on its way.
+pub(super) fn held_claims(ids: Vec<String>) -> Result<BTreeSet<ClaimId>, ApiError> {
+    in_range("/holding", ids.len() as u64, 0, limits::HOLDING_MAX)?;
+    let claim_id = |(at, id)| {
+        ClaimId::new(id).map_err(|invalid| invalid_field(&format!("/holding/{at}"), invalid.to_string()))
+    };
+    ids.into_iter().enumerate().map(claim_id).collect()
 }
 
 /// Validates the mode of a claim, or of the entry of a lock set at the JSON pointer `at`.

@@ -6,17 +6,33 @@ use std::sync::Arc;
 use axum::extract::{Path, Request, State};
 use axum::response::Response;
 use holdfast_api::claims::EndedClaim;
-use holdfast_api::lock_sets::{LockSetRequest, LockSetView, SetLock};
+use holdfast_api::lock_sets::{LockSetView, SetLock};
 use holdfast_core::domain::{AcquireSet, ClaimRef, LockMode, LockSetState};
 use holdfast_core::{ClaimId, LockName, NamespaceName, SessionId, limits};
 use holdfast_node::service::{Acquisition, GetLockSet, Revised};
 use http::StatusCode;
 
 use crate::acquire::{self, LiveClaim};
-use crate::claims::{if_held, lock_mode, reserved};
+use crate::claims::{held_claims, if_held, lock_mode, reserved};
 use crate::error::{self, ApiError};
 use crate::request::{self, Context, in_range, invalid_field, short_text};
 use crate::{App, read, respond};
+
+/// A [`LockSetRequest`](holdfast_api::lock_sets::LockSetRequest) and the later field, for which that public type has no room.
+#[derive(Clone, serde::Serialize, serde::Deserialize)]
+#[serde(deny_unknown_fields, expecting = "struct LockSetRequest")]
+struct LockSetBody {
+    session: String,
+    locks: Vec<SetLock>,
+    #[serde(default)]
+    wait_ms: u64,
+    #[serde(default)]
+    keep_waiting: bool,
+    label: Option<String>,
+    /// A request that is relayed to the first release must not have this field.
+    #[serde(skip_serializing)]
+    holding: Option<Vec<String>>,
+}
 
 fn parse_path((namespace, claim): (String, String)) -> Result<(NamespaceName, ClaimId), ApiError> {
     Ok((request::namespace(namespace)?, ClaimId::new(claim)?))
@@ -51,8 +67,8 @@ pub(crate) async fn put(
     if claim.is_reserved() {
         return Err(reserved("claim"));
     }
-    let (sent, _) = request::json::<LockSetRequest>(&context, body).await?;
-    let LockSetRequest { session, locks: named, wait_ms, keep_waiting, label } = sent.clone();
+    let (sent, _) = request::json::<LockSetBody>(&context, body).await?;
+    let LockSetBody { session, locks: named, wait_ms, keep_waiting, label, holding } = sent.clone();
     let acquire = AcquireSet {
         namespace,
         claim,
@@ -61,7 +77,9 @@ pub(crate) async fn put(
         if_held: if_held(wait_ms, keep_waiting)?,
         label: short_text("/label", label.unwrap_or_default(), limits::LABEL_BYTES_MAX)?,
     };
-    acquire::acquire(&app, &context, Acquisition::Set(acquire), acquire::AcquireKind::Repeatable, &sent).await
+    let acquisition =
+        app.service.while_holding(Acquisition::Set(acquire), holding.map(held_claims).transpose()?);
+    acquire::acquire(&app, &context, acquisition, acquire::AcquireKind::Repeatable, &sent).await
 }
 
 /// `GET …/lock-sets/{claim}`: the set's state, for example after a lost response.

@@ -89,6 +89,8 @@ pub const WATCH_ROWS_MAX: usize = 1_000;
 pub const WATCH_BYTES_MAX: usize = 1 << 20;
 /// Locks of one set. All are granted in one entry, and each check of the set reads them all.
 pub const LOCK_SET_MAX: u64 = 64;
+/// Claims that one wait names in `holding`. Each check for a deadlock reads those of all waits that it visits.
+pub const HOLDING_MAX: u64 = 64;
 /// Permits of a semaphore.
 pub const PERMITS_MAX: u64 = 1_000_000;
 /// The value that the leader of an election publishes, such as its address. Every change of it is

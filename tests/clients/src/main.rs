@@ -26,6 +26,7 @@ use serde_json::{Value, json};
 struct DriverCommand {
     op: String,
     lock: String,
+    inner: Option<String>,
     key: String,
     value: String,
     token: u64,
@@ -158,7 +159,8 @@ impl RustDriver {
             }
             "nest" => {
                 let outer = request.acquire().await?;
-                let inner = self.request(&command.lock, &command).acquire().await;
+                let inner =
+                    self.request(command.inner.as_ref().unwrap_or(&command.lock), &command).acquire().await;
                 outer.release().await?;
                 inner?.release().await?;
                 json!({})

@@ -35,6 +35,7 @@ pub enum Goal {
     RollbackPrefix,
     SetSchema,
     Annotated,
+    Holding,
     EtcdTxn,
     EtcdGrantLease,
     EtcdRevokeLease,
@@ -130,7 +131,10 @@ impl Goal {
 /// Counts a command that succeeded. A new command needs a goal here, and every sweep then fails until a workload sends it.
 #[deny(clippy::wildcard_enum_match_arm, clippy::match_wildcard_for_single_variants)]
 pub fn count_command(command: &Command) {
-    if let Command::As { command, .. } | Command::Annotated { command, .. } = command {
+    if let Command::As { command, .. }
+    | Command::Annotated { command, .. }
+    | Command::Holding { command, .. } = command
+    {
         count_command(command);
     }
     let goal = match command {
@@ -158,6 +162,7 @@ pub fn count_command(command: &Command) {
         Command::RollbackPrefix { .. } => Goal::RollbackPrefix,
         Command::SetSchema { .. } => Goal::SetSchema,
         Command::Annotated { .. } => Goal::Annotated,
+        Command::Holding { .. } => Goal::Holding,
         Command::Etcd(EtcdCommand::Txn { .. }) => Goal::EtcdTxn,
         Command::Etcd(EtcdCommand::GrantLease { .. }) => Goal::EtcdGrantLease,
         Command::Etcd(EtcdCommand::RevokeLease { .. }) => Goal::EtcdRevokeLease,

@@ -2,6 +2,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -24,6 +25,7 @@ func (m milliseconds) duration() time.Duration { return time.Duration(m) * time.
 type command struct {
 	Op, Lock, Key, Value string
 	Session, Worker      string
+	Inner                string
 	Token, Seed          uint64
 	Rounds               int
 	Shared, Forever      bool
@@ -151,9 +153,10 @@ func (d *driver) execute(ctx context.Context, c command) (object, error) {
 		go worker(c).run(ctx, d.claim(c))
 		return object{}, nil
 	case "nest":
-		claim := d.claim(c)
-		return object{}, claim.inBlock(ctx, func(ctx context.Context, _ uint64) error {
-			return claim.inBlock(ctx, func(context.Context, uint64) error { return nil })
+		inner := c
+		inner.Lock = cmp.Or(c.Inner, c.Lock)
+		return object{}, d.claim(c).inBlock(ctx, func(ctx context.Context, _ uint64) error {
+			return d.claim(inner).inBlock(ctx, func(context.Context, uint64) error { return nil })
 		})
 	case "interrupt":
 		interrupted, err := interrupt(ctx, d.claim(c), c.Rounds, c.Seed)

@@ -186,7 +186,7 @@ class ClaimHolder(Holder):
             await self.abandon()
 
     async def _wait_for_turn(self, want: Want, until: float) -> None:
-        """Waits for earlier users of the session, because the server does not queue a session behind itself."""
+        """Waits for earlier users of the session, so that all are served in the order of their calls."""
         while self.session:
             ahead = want.ahead(list(self.session.claims.values()))
             if not self._wait:
@@ -250,7 +250,7 @@ class ClaimHolder(Holder):
         want.may_retry.clear()  # Before the request, so that a release during it is not missed.
         try:
             async with place.turn(until) as may_stay_open:
-                reply = await self._put(until, min(_WAIT_MAX, self._ttl / 3) if may_stay_open else _WAIT_MIN)
+                reply = await self._put(want, until, min(_WAIT_MAX, self._ttl / 3) if may_stay_open else _WAIT_MIN)
         except ProblemError as error:
             await self._handle_rejection(error, want, until)
             return None
@@ -260,7 +260,7 @@ class ClaimHolder(Holder):
             await self._stand_by(reply, place, until)
         return None
 
-    async def _put(self, until: float, wait_max: float) -> Reply:
+    async def _put(self, want: Want, until: float, wait_max: float) -> Reply:
         left = max(until - _clock.now(), _WAIT_MIN) if self._wait else 0
         is_last = left <= max(wait_max, _WAIT_MIN)
         if not (is_last or self._may_exist):
@@ -268,6 +268,8 @@ class ClaimHolder(Holder):
         session = self.session or self._own_session
         owner = {"session": session.id} if session else {"ttl_ms": millis(self._ttl)}
         body = self._fields | owner | {"keep_waiting": not is_last}
+        if self.session and self._wait and (holding := self.session.holding(want)) is not None:
+            body["holding"] = holding
         call = Call("PUT", self._path, "id", body=body, wait=min(left, wait_max), hedge=OVERDUE)
         reply = await self._send_creation(call)
         if is_last and reply.response.status_code == 202:
@@ -278,6 +280,9 @@ class ClaimHolder(Holder):
         """Returns when the same claim may be sent again, or else raises the error."""
         if error.problem.get("reason") == "timed-out":
             raise from_problem(_TIMED_OUT) from error
+        if self.session and error.code == "invalid-field" and error.problem.get("pointer") == "/holding":
+            self.session.lacks_holding = True
+            return
         if error.code in UNSUPPORTED and self._fields.pop("min_hold_ms", None):
             return
         if not (error.code == "would-deadlock" and self.session):

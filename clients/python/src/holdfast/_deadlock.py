@@ -85,6 +85,21 @@ class Want:
                 return False
             awaited = awaited | more
 
+    def kept(self, session: list["Want"]) -> set["Want"]:
+        """Returns the locks that are not released before this wait ends: its caller's, and those of users behind it."""
+        held = [it for it in session if it.is_held]
+        kept: set[Want] = set()
+        while True:
+            known = len(kept)
+            closed = {name for it in kept for name in it.locks}
+            for it in session:
+                if it is self or not (it.settled.is_set() or closed.isdisjoint(it.locks)):
+                    closed.update(it.locks)
+                    if it is self or it.is_waited_for:
+                        kept.update(filter(it.owns, held))
+            if len(kept) == known:
+                return kept
+
     def owns(self, holder: "Want") -> bool:
         if holder.is_done():
             return False

@@ -25,6 +25,7 @@ from ._wire import Call, Reply, integer, millis, path, query
 TTL_DEFAULT = 15.0
 BLOCK_GRACE = 5.0
 """The time that a block gets to end, once the client has given up its lock."""
+_HOLDING_MAX = 64
 UNSUPPORTED = ("invalid-field", "not-caught-up")
 """The codes with which a cluster below level 5 rejects a newer field."""
 _CLEAN_UP_TIMEOUT = 5.0
@@ -211,6 +212,8 @@ class SessionHolder(Holder):
         self.lock_delay = lock_delay
         self.claims: dict[Holder, Want] = {}
         """The claims that have not finished, in the order of their calls."""
+        self.lacks_holding = False
+        """Whether a node has rejected the field `holding`."""
         self._path = path("sessions", self.id)
         self._body = {
             "ttl_ms": millis(ttl),
@@ -226,6 +229,15 @@ class SessionHolder(Holder):
     def remove(self, claim: Holder) -> None:
         if ended := self.claims.pop(claim, None):
             self.wake(ended)
+
+    def holding(self, want: Want) -> list[str] | None:
+        """Returns the field `holding` of a wait, or None if the server cannot take it.
+
+        It also names the locks in the wait's way. The server then does not queue it, so that their holders can pass.
+        """
+        kept = want.kept(list(self.claims.values()))
+        ids = [claim.id for claim, it in self.claims.items() if it in kept or (it.is_held and it.overlaps(want))]
+        return None if self.lacks_holding or len(ids) > _HOLDING_MAX else ids
 
     def wake(self, changed: Want) -> None:
         for want in self.claims.values():

@@ -10,7 +10,7 @@ import {
   SessionEndedError,
   WaitTimeoutError,
 } from "../errors.js";
-import { type Signals, throwIfAborted } from "../signals.js";
+import { pauseUntil, type Signals, throwIfAborted } from "../signals.js";
 import type { CallSite, Claim } from "./claim.js";
 import type { LockContext } from "./context.js";
 import { DEFAULT_TTL_MS, type Lease } from "./lease.js";
@@ -111,7 +111,17 @@ async function inOwnSession(context: LockContext, plan: ClaimPlan): Promise<Clai
 async function inSharedSession(context: LockContext, plan: ClaimPlan, lease: Lease, own: OwnLocks): Promise<Claim> {
   const { queue } = lease;
   const signals: Signals = [plan.caller.signal, context.closing, lease.signal];
-  const waiter: Waiter = { target: plan.target, own, canWait: plan.waitUntil !== undefined };
+  const waiter: Waiter = { target: plan.target, own, canWait: plan.waitUntil !== undefined, stuckOn: [] };
+  const sharing: ClaimPlan["sharing"] = {
+    holding: () => queue.holding(waiter),
+    async waitOut(error) {
+      throwUnlessOthersCycle(error, lease, waiter);
+      await pauseUntil(Math.min(now() + DEADLOCK_RETRY_MS, plan.waitUntil ?? 0), signals);
+      if (!hasTimeLeft(plan)) {
+        throw notGranted(plan);
+      }
+    },
+  };
   let rejections = 0;
   queue.join(waiter);
   try {
@@ -123,8 +133,12 @@ async function inSharedSession(context: LockContext, plan: ClaimPlan, lease: Lea
       }
       if (inTheWay.length === 0 && !queue.isBehind(waiter)) {
         try {
-          return await new ClaimRequest(context, plan, lease).run();
+          return await new ClaimRequest(context, { ...plan, sharing }, lease).run();
         } catch (error) {
+          if (hasCode(error, "invalid-field") && error.problem?.pointer === "/holding") {
+            queue.lacksHolding = true;
+            continue;
+          }
           if (!(error instanceof SessionEndedError) && queuesAgain(plan, error)) {
             if (!hasTimeLeft(plan)) {
               throw notGranted(plan);

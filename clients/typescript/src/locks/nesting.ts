@@ -13,11 +13,14 @@ import { blockers, describeTarget, type Target } from "./target.js";
 const WARNING_DELAY_MS = 1_000;
 /** The default of ten frames would seldom reach the enclosing block. */
 const STACK_FRAMES = 200;
+const ID_IN_FRAME_NAME = /(?<=holdfastBlock_)[\w-]+/g;
 
 export interface OwnLocks {
   certain: Claim[];
   /** Whether it is one of those, or a block on the caller's stack. */
   isLikely(claim: Claim): boolean;
+  /** Returns the ids of the claims whose blocks are on the caller's stack. */
+  onStack(): string[];
 }
 
 /** A public method calls this directly, and before it awaits anything. */
@@ -44,7 +47,12 @@ export function ownLocks(context: LockContext, caller: Caller): OwnLocks {
   // Another client may have another cluster or namespace.
   const certain = claimsBehind(caller.signal).filter((claim) => claim.context === context);
   const isOnStack = (claim: Claim): boolean => !claim.isReleased && stackOf(caller).includes(frameName(claim));
-  return { certain, isLikely: (claim) => certain.includes(claim) || (claim.caller.hasCallback && isOnStack(claim)) };
+  let ids: string[] | undefined;
+  return {
+    certain,
+    isLikely: (claim) => certain.includes(claim) || (claim.caller.hasCallback && isOnStack(claim)),
+    onStack: () => (ids ??= stackOf(caller).match(ID_IN_FRAME_NAME) ?? []),
+  };
 }
 
 export function mayBeOwn(claim: Claim, own: OwnLocks): boolean {

@@ -1,4 +1,4 @@
-/** Orders the users of one session, which the server treats as one thread (C13). */
+/** Orders the users of one session, and tells the server which claims depend on each wait (C13). */
 
 import { at, BACKGROUND, now } from "../clock.js";
 import type { Problem } from "../errors.js";
@@ -6,23 +6,32 @@ import { pauseUntil, type Signals } from "../signals.js";
 import { ByLock } from "./by-lock.js";
 import type { Claim } from "./claim.js";
 import { mayBeOwn, type OwnLocks } from "./nesting.js";
-import { blockers, competes, isSameLock, type Target } from "./target.js";
+import { blockers, competes, isSameLock, keyOf, type Target } from "./target.js";
 
 const SWEEP_MS = 1_000;
+/** The most claims that the field `holding` can name. */
+const HOLDING_MAX = 64;
 
 export interface Waiter {
   readonly target: Target;
   readonly own: OwnLocks;
   readonly canWait: boolean;
+  /** The session's claims in the cycle for which the server has last rejected it. */
+  stuckOn: Claim[];
 }
 
 export class SessionQueue {
   readonly #claims = new ByLock<Claim>();
+  /** The claims that have a block, by their ids. */
+  readonly #blocks = new Map<string, Claim>();
+  readonly #handles = new Set<Claim>();
   readonly #waiters = new ByLock<Waiter>();
   /** The waiters that are certain to hold each claim. */
   readonly #holders = new WeakMap<Claim, Set<Waiter>>();
   readonly #sleeping = new Map<Waiter, AbortController>();
   #isSweepDue = false;
+  /** Whether a node has rejected the field `holding`. */
+  lacksHolding = false;
 
   join(waiter: Waiter): void {
     this.#waiters.add(waiter);
@@ -39,11 +48,45 @@ export class SessionQueue {
 
   granted(claim: Claim): void {
     this.#claims.add(claim);
+    if (claim.caller.hasCallback) {
+      this.#blocks.set(claim.terms.id, claim);
+    } else {
+      this.#handles.add(claim);
+    }
   }
 
   ended(claim: Claim): void {
     this.#claims.delete(claim);
+    this.#blocks.delete(claim.terms.id);
+    this.#handles.delete(claim);
     this.wake(claim.target);
+  }
+
+  /**
+   * Returns the field `holding` of a wait, unless the server cannot take it. That names the blocks of the caller and of
+   * the waiters behind it, and all handles, because any caller may have one. It also names the claims on the same locks:
+   * the server then does not queue the wait behind them, so that their holders can pass it.
+   */
+  holding(waiter: Waiter): string[] | undefined {
+    if (this.lacksHolding || this.#handles.size > HOLDING_MAX) {
+      return undefined;
+    }
+    const named = new Set([...this.#handles, ...this.#claims.sharing(waiter.target)]);
+    // The loop also visits the waiters that it adds.
+    const dependents = new Set(this.#blocks.size === 0 ? [] : [waiter]);
+    const visited = new Set<string>();
+    for (const { own, target } of dependents) {
+      const ids = [...own.certain.map((claim) => claim.terms.id), ...own.onStack()];
+      const blocks = ids.flatMap((id) => this.#blocks.get(id) ?? []);
+      blocks.forEach((claim) => named.add(claim));
+      for (const part of [target, ...blocks.map((claim) => claim.target)].flatMap((closed) => closed.parts)) {
+        if (!visited.has(keyOf(part))) {
+          visited.add(keyOf(part));
+          [...this.#waiters.on(part)].filter((other) => other.canWait).forEach((other) => dependents.add(other));
+        }
+      }
+    }
+    return named.size > HOLDING_MAX ? undefined : Array.from(named, (claim) => claim.terms.id);
   }
 
   /** Waits until it may be the waiter's turn. */
@@ -72,7 +115,8 @@ export class SessionQueue {
   isBehind(waiter: Waiter): boolean {
     return waiter.target.parts.some((part) => {
       for (const earlier of this.#waiters.on(part)) {
-        if (earlier === waiter) {
+        // If that one waits for the caller, so do all behind it.
+        if (earlier === waiter || (earlier.stuckOn.length > 0 && this.leadsBack(earlier.stuckOn, waiter))) {
           break;
         }
         if (earlier.canWait && competes(earlier.target, waiter.target) && !this.#mayWaitFor(earlier, waiter)) {
@@ -103,14 +147,15 @@ export class SessionQueue {
     return false;
   }
 
-  /** Returns whether the server's `would-deadlock` is for the caller, and not an effect of sharing the session. */
+  /** Records the server's `would-deadlock`, and returns whether it is for the caller and not for another user. */
   isCallersCycle({ stuck }: Problem, waiter: Waiter): boolean {
     const { lock, election } = stuck?.at(-1)?.waits_for ?? {};
     const last =
       lock === undefined
         ? ({ kind: "election", name: election ?? "" } as const)
         : ({ kind: "lock", name: lock } as const);
-    return this.leadsBack(this.#claims.on(last), waiter);
+    waiter.stuckOn = [...this.#claims.on(last)];
+    return this.leadsBack(waiter.stuckOn, waiter);
   }
 
   /**

@@ -37,6 +37,13 @@ export interface ClaimPlan {
   minHoldMs: number | undefined;
   /** Absent if the call does not wait. */
   waitUntil: number | undefined;
+  /** Present in the program's session, which other callers may use too. */
+  sharing?: {
+    /** Returns the field `holding` for the next call of a wait. */
+    holding(): string[] | undefined;
+    /** Returns after a pause if a `would-deadlock` is for another caller, and else throws it. */
+    waitOut(error: unknown): Promise<void>;
+  };
 }
 
 export class ClaimRequest {
@@ -127,12 +134,22 @@ export class ClaimRequest {
 
   async #wait(hold: Schemas["HoldRequest"] | undefined, waitUntil: number): Promise<HeldView> {
     const signals = this.#signals;
+    // A claim that is queued keeps its place through a cycle of other callers.
+    const waitOut = async (error: unknown): Promise<undefined> => {
+      if (!(this.#plan.sharing && this.#mayExist && hasCode(error, "would-deadlock"))) {
+        throw error;
+      }
+      await this.#plan.sharing.waitOut(error);
+    };
     const place = new Place(this.#context.lines, this.#plan.target);
     try {
       await pauseUntil(waitUntil, [...signals, place.turnToQueue]);
       for (;;) {
         const call = (): Promise<Reply> => this.#putAndWait(hold, waitUntil, place.mayWait);
-        const reply = await outlastOutage(this.#context, this.#plan, signals, call);
+        const reply = await outlastOutage(this.#context, this.#plan, signals, call).catch(waitOut);
+        if (reply === undefined) {
+          continue;
+        }
         const view = viewOf(reply);
         if (view.state === "held") {
           return view;
@@ -163,9 +180,11 @@ export class ClaimRequest {
     const isLast = waitUntil <= now() + longestMs;
     const waitMs = this.#mayExist ? longestMs : Math.min(longestMs, FIRST_WAIT_MS);
     const endsAt = isLast ? waitUntil : now() + waitMs;
+    const holding = this.#plan.sharing?.holding();
     // The wait is never 0, because such a request neither renews the session nor ends the claim.
     const fields = (): object => ({
       ...hold,
+      holding,
       wait_ms: Math.max(Math.ceil(endsAt - now()), 1),
       keep_waiting: !isLast,
     });

@@ -24,6 +24,7 @@ use crate::{
         holds::undecided,
         millis, read_json,
         transport::CallResponse,
+        turns::Holding,
         wait::{CALL_WAIT_MIN, Wait},
     },
     lock_sets::LockSetRequest,
@@ -60,6 +61,7 @@ pub(super) struct AcquireCall {
     pub(super) on_queued: Option<OnQueued>,
     /// Set once the claim is queued, for the other users of its session.
     pub(super) is_queued: Arc<AtomicBool>,
+    pub(super) holding: Option<Holding>,
 }
 
 impl AcquireCall {
@@ -74,7 +76,16 @@ impl AcquireCall {
 
     fn new(path: String, body: Value, wait_ms: u64) -> Self {
         let wait = Wait::start(Duration::from_millis(wait_ms));
-        Self { path, body, release: None, wait, ttl: None, on_queued: None, is_queued: Arc::default() }
+        Self {
+            path,
+            body,
+            release: None,
+            wait,
+            ttl: None,
+            on_queued: None,
+            is_queued: Arc::default(),
+            holding: None,
+        }
     }
 
     /// Returns the wait of the next call. The server renews a claim's own session only while a request waits, so a frozen node
@@ -100,6 +111,9 @@ impl AcquireCall {
         }
         if !is_last {
             body["keep_waiting"] = true.into();
+        }
+        if let Some(claims) = self.holding.as_ref().and_then(Holding::claims) {
+            body["holding"] = claims.into();
         }
         let query = self.release.as_ref().map(|claim| format!("?release={claim}")).unwrap_or_default();
         Call::by_id(Method::PUT, self.path.clone() + &query).with_json(&body).with_wait(wait)

@@ -18,7 +18,7 @@ use crate::{
 };
 
 /// A lock or an election.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) struct LockTarget {
     pub(crate) kind: ContestKind,
     pub(crate) namespace: String,

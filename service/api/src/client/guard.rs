@@ -80,7 +80,7 @@ impl LockGuard {
 
     /// Keeps the place among the users of the session, as a holder.
     pub(super) fn with_turn(mut self, turn: Option<SessionTurn>) -> Self {
-        self.turn = turn.inspect(SessionTurn::mark_held);
+        self.turn = turn.inspect(|turn| turn.mark_held(self.claim()));
         self
     }
 

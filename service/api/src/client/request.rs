@@ -339,6 +339,7 @@ impl LockRequest {
         let call = AcquireCall {
             release: self.release.clone(),
             wait: Wait::start(wait),
+            holding: turn.filter(|_| !wait.is_zero()).map(SessionTurn::holding),
             is_queued: turn.map(SessionTurn::queued_flag).unwrap_or_default(),
             ttl: Some(session.map_or(self.ttl, |session| session.lease().ttl())),
             ..self.call(address, session)

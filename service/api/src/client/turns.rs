@@ -1,8 +1,10 @@
 //! The tasks that share a session take turns at a lock, first come, first served.
 //!
-//! The server takes a session for one thread of control, and rejects a claim that would wait behind the same session.
+//! The server sees only the first of them, so its wait names all claims that depend on it. It also names those in its way. The
+//! server then rejects it rather than queue it, so that their holders can still pass it.
 
 use std::{
+    collections::HashSet,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
@@ -21,10 +23,16 @@ use crate::{
 
 /// The longest pause after `would-deadlock`. The cycle may also end outside this process.
 const RETRY_PERIOD: Duration = Duration::from_millis(500);
+/// The most claims that the field `holding` can name.
+const HOLDING_MAX: usize = 64;
 
 /// The tasks that hold or wait for a lock of one session, in the order of their arrival.
 #[derive(Debug, Clone, Default)]
-pub(super) struct SessionUsers(watch::Sender<Vec<SessionUser>>);
+pub(super) struct SessionUsers {
+    list: watch::Sender<Vec<SessionUser>>,
+    /// Whether a node has rejected the field `holding`.
+    lacks_holding: Arc<AtomicBool>,
+}
 
 #[derive(Debug)]
 struct SessionUser {
@@ -36,9 +44,16 @@ struct SessionUser {
     is_exclusive: bool,
     /// Whether a response has shown its claim in the queue.
     is_queued: Arc<AtomicBool>,
-    is_held: bool,
+    /// The id of its claim, once that is held.
+    held_claim: Option<String>,
     /// The locks of the cycle for which the server last rejected its claim.
     stuck_on: Vec<LockTarget>,
+}
+
+impl SessionUser {
+    const fn is_held(&self) -> bool {
+        self.held_claim.is_some()
+    }
 }
 
 /// The place of one acquire among the users of its session, until its guard is dropped.
@@ -48,6 +63,42 @@ pub(super) struct SessionTurn {
     id: u128,
     /// Whether it stays listed after it is dropped.
     is_kept: bool,
+}
+
+/// Finds the claims that one wait keeps from being released.
+#[derive(Debug, Clone)]
+pub(super) struct Holding {
+    users: SessionUsers,
+    id: u128,
+}
+
+impl Holding {
+    /// Returns their ids as of now, or `None` if the server cannot take them.
+    pub(super) fn claims(&self) -> Option<Vec<String>> {
+        let users = self.users.list.borrow();
+        let own = users.iter().find(|user| user.id == self.id)?;
+        let (holders, waiters): (Vec<_>, Vec<_>) = users.iter().partition(|user| user.is_held());
+        let mut callers = HashSet::from([own.caller]);
+        loop {
+            let known = callers.len();
+            let kept = holders.iter().filter(|holder| callers.contains(&holder.caller));
+            let mut closed: HashSet<_> = kept.flat_map(|holder| &holder.targets).collect();
+            for waiter in &waiters {
+                if waiter.id == own.id || waiter.targets.iter().any(|target| closed.contains(target)) {
+                    closed.extend(&waiter.targets);
+                    callers.insert(waiter.caller);
+                }
+            }
+            if callers.len() == known {
+                break;
+            }
+        }
+        let is_in_the_way =
+            |holder: &SessionUser| holder.targets.iter().any(|target| own.targets.contains(target));
+        let named = holders.iter().filter(|holder| callers.contains(&holder.caller) || is_in_the_way(holder));
+        let claims: Vec<_> = named.filter_map(|holder| holder.held_claim.clone()).collect();
+        (claims.len() <= HOLDING_MAX && !self.users.lacks_holding.load(Ordering::Relaxed)).then_some(claims)
+    }
 }
 
 impl SessionUsers {
@@ -60,19 +111,19 @@ impl SessionUsers {
             caller,
             is_exclusive,
             is_queued: Arc::default(),
-            is_held: false,
+            held_claim: None,
             stuck_on: Vec::new(),
         };
-        self.0.send_modify(|users| users.push(user));
+        self.list.send_modify(|users| users.push(user));
         SessionTurn { users: self.clone(), id, is_kept: false }
     }
 
     pub(super) fn has_holder(&self) -> bool {
-        self.0.borrow().iter().any(|user| user.is_held)
+        self.list.borrow().iter().any(|user| user.is_held())
     }
 
     pub(super) fn has_waiter(&self, target: &LockTarget) -> bool {
-        self.0.borrow().iter().any(|user| !user.is_held && user.targets.contains(target))
+        self.list.borrow().iter().any(|user| !user.is_held() && user.targets.contains(target))
     }
 }
 
@@ -88,7 +139,7 @@ impl SessionTurn {
         F: Future<Output = Result<T, ClientError>>,
     {
         let began = Instant::now();
-        let mut changes = self.users.0.subscribe();
+        let mut changes = self.users.list.subscribe();
         let mut left = wait;
         let mut may_exist = false;
         let error = loop {
@@ -97,10 +148,14 @@ impl SessionTurn {
                     Ok(granted) => return Ok(granted),
                     Err(error) => error,
                 };
-                if !self.waits_for_others(&error) {
+                let is_field_unknown = self.learns_lack_of_holding(&error);
+                if !is_field_unknown && !self.waits_for_others(&error) {
                     break error;
                 }
                 may_exist |= error.applied() != Applied::No;
+                if is_field_unknown {
+                    continue;
+                }
             }
             let pause = RETRY_PERIOD.min(wait.saturating_sub(began.elapsed()));
             // Without a change, it is time to try again too.
@@ -116,14 +171,19 @@ impl SessionTurn {
 
     /// Returns the flag that the calls of this acquire set once its claim is queued.
     pub(super) fn queued_flag(&self) -> Arc<AtomicBool> {
-        let users = self.users.0.borrow();
+        let users = self.users.list.borrow();
         Arc::clone(&users[self.position(&users)].is_queued)
     }
 
-    pub(super) fn mark_held(&self) {
-        self.users.0.send_modify(|users| {
+    /// Returns the source of the field `holding` for the calls of this acquire.
+    pub(super) fn holding(&self) -> Holding {
+        Holding { users: self.users.clone(), id: self.id }
+    }
+
+    pub(super) fn mark_held(&self, claim: &str) {
+        self.users.list.send_modify(|users| {
             let position = self.position(users);
-            users[position].is_held = true;
+            users[position].held_claim = Some(claim.to_owned());
         });
     }
 
@@ -139,7 +199,7 @@ impl SessionTurn {
     fn may_send(&self, users: &[SessionUser], wait: Duration) -> bool {
         let (earlier, rest) = users.split_at(self.position(users));
         rest[0].targets.iter().all(|target| {
-            let mut ahead = earlier.iter().filter(|other| !other.is_held && other.targets.contains(target));
+            let mut ahead = earlier.iter().filter(|other| !other.is_held() && other.targets.contains(target));
             if wait.is_zero() {
                 // The lock may have room for both, and the server keeps the order of the claims that it has.
                 let is_behind =
@@ -151,6 +211,14 @@ impl SessionTurn {
                 .next()
                 .is_none_or(|first| self.is_in_cycle(users, &[&first.stuck_on[..], &first.targets].concat()))
         })
+    }
+
+    /// Returns whether an error is the rejection of the field `holding` by an earlier release, and records that.
+    fn learns_lack_of_holding(&self, error: &ClientError) -> bool {
+        let is_rejected = matches!(error, ClientError::Problem(problem)
+            if problem.code() == ErrorCode::InvalidField && problem.pointer.as_deref() == Some("/holding"));
+        self.users.lacks_holding.fetch_or(is_rejected, Ordering::Relaxed);
+        is_rejected
     }
 
     /// Records the cycle of a `would-deadlock`, and returns whether it lacks the caller's own locks.
@@ -165,11 +233,11 @@ impl SessionTurn {
             name: wait.waits_for.as_str().to_owned(),
         };
         let stuck_on: Vec<_> = problem.stuck.iter().flatten().map(target).collect();
-        self.users.0.send_if_modified(|users| {
+        self.users.list.send_if_modified(|users| {
             let position = self.position(users);
             std::mem::replace(&mut users[position].stuck_on, stuck_on.clone()) != stuck_on
         });
-        !self.is_in_cycle(&self.users.0.borrow(), &stuck_on)
+        !self.is_in_cycle(&self.users.list.borrow(), &stuck_on)
     }
 
     /// Returns whether this wait and those for `stuck_on` lead back to a lock of the same caller.
@@ -178,10 +246,10 @@ impl SessionTurn {
         let mut awaited: Vec<_> = stuck_on.iter().chain(&own.targets).collect();
         let mut callers = Vec::new();
         while let Some(target) = awaited.pop() {
-            for holder in users.iter().filter(|user| user.is_held && user.targets.contains(target)) {
+            for holder in users.iter().filter(|user| user.is_held() && user.targets.contains(target)) {
                 if !callers.contains(&holder.caller) {
                     callers.push(holder.caller);
-                    let waits = users.iter().filter(|user| !user.is_held && user.caller == holder.caller);
+                    let waits = users.iter().filter(|user| !user.is_held() && user.caller == holder.caller);
                     awaited.extend(waits.flat_map(|user| &user.targets));
                 }
             }
@@ -193,7 +261,7 @@ impl SessionTurn {
 impl Drop for SessionTurn {
     fn drop(&mut self) {
         if !self.is_kept {
-            self.users.0.send_modify(|users| users.retain(|user| user.id != self.id));
+            self.users.list.send_modify(|users| users.retain(|user| user.id != self.id));
         }
     }
 }

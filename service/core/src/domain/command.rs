@@ -3,7 +3,7 @@
 use crate::domain::{HistoryCommand, KeyFingerprint, LockCommand, OperatingCommand};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::access::{AccessChange, Requester};
 use crate::domain::{EtcdCommand, Level, RollbackPrefix, SetSchema, Settings, TreeCommand, WriteBatch};
@@ -125,6 +125,13 @@ pub enum Command {
     SetEncryptionKey { fingerprint: KeyFingerprint },
     /// Retires or resumes the cluster, sets its quiet period, or raises its revision.
     Operate(OperatingCommand),
+    /// Runs an acquire whose wait keeps only these claims of its session from being released. Any other wait keeps them all.
+    /// [`Command::As`] goes around it, not inside.
+    Holding {
+        claims: BTreeSet<ClaimId>,
+        /// The acquire.
+        command: Box<Self>,
+    },
 }
 
 /// The parts of a config write that need cluster level 2.
@@ -154,6 +161,15 @@ impl Command {
             return command.annotation();
         }
         if let Self::Annotated { annotation, .. } = self { Some(annotation) } else { None }
+    }
+
+    /// Returns the claims of a [`Command::Holding`].
+    #[must_use]
+    pub fn holding(&self) -> Option<&BTreeSet<ClaimId>> {
+        if let Self::As { command, .. } = self {
+            return command.holding();
+        }
+        if let Self::Holding { claims, .. } = self { Some(claims) } else { None }
     }
 }
 

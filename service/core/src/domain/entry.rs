@@ -101,6 +101,7 @@ impl<'a, T: Tables> Entry<'_, 'a, T> {
         if let Some(plan) = plan {
             return split_fault(self.execute_plan(plan));
         }
+        let holding = command.holding();
         match command.inner() {
             Command::Found { cluster_id, history_id, settings } => {
                 Ok(Ok(self.found(cluster_id, *history_id, settings)))
@@ -110,16 +111,18 @@ impl<'a, T: Tables> Entry<'_, 'a, T> {
             Command::DeleteNamespace { name } => self.delete_namespace(name),
             Command::CreateSession { id, spec } => self.create_session(id, spec),
             Command::EndSession { id } => self.end_session(id, EndReason::Released),
-            Command::Lock(command) => self.lock_command(command),
-            Command::Acquire(acquire) => self.acquire(acquire),
+            Command::Lock(command) => self.lock_command(command, holding),
+            Command::Acquire(acquire) => self.acquire(acquire, holding),
             Command::CancelWait(wait) => self.cancel_wait(wait),
             Command::Release { claim } => self.release(claim),
             Command::ForceRelease { lock, token, reason: _ } => self.force_release(lock, *token),
             Command::Expire(expire) => self.expire(leader, expire),
             Command::Compact(compact) => self.compact(compact),
-            Command::AcquireSet(acquire) => self.acquire_set(acquire),
+            Command::AcquireSet(acquire) => self.acquire_set(acquire, holding),
             Command::Proclaim(proclaim) => self.proclaim(proclaim),
-            Command::As { .. } | Command::Annotated { .. } => unreachable!("they are unwrapped"),
+            Command::As { .. } | Command::Annotated { .. } | Command::Holding { .. } => {
+                unreachable!("they are unwrapped")
+            }
             Command::Tree(tree) => {
                 split_fault(self.change_tree(tree, command.requester().unwrap_or(&Requester::ANONYMOUS)))
             }

@@ -35,7 +35,7 @@ impl Level {
     /// API, that of tokens as passwords, the scheme `x509`, and requests of over 4 MB. Also that of the cohorts,
     /// deadlines and history of rollouts, of the version log, of encryption at rest, and of the operating state.
     pub const HOLDS: Self = Self(5);
-    /// The level at which claims pass a lock set that waits for a maintenance hold.
+    /// The level at which claims pass a lock set that waits for a maintenance hold, and a wait can name the claims that it keeps.
     pub const SUSPENSION: Self = Self(6);
 
     /// Checks that a build that supports levels up to `supported` can use data of this level.
@@ -89,6 +89,7 @@ impl Command {
             Self::As { command, .. } | Self::Annotated { command, .. } => {
                 (command.level().max(Level::ACCESS), true)
             }
+            Self::Holding { command, .. } => (command.level().max(Level::SUSPENSION), true),
             Self::Access(AccessChange::Put(record)) => (record.level(), true),
             Self::WriteBatch(batch) => (Level::ACCESS, batch.changes.keys().all(crate::ConfigKey::is_path)),
             Self::Access(AccessChange::Delete { .. } | AccessChange::SetKeys { .. })

@@ -86,6 +86,29 @@ fn crowd(seed: u64) -> History {
     (0..).zip(commands).map(entry).collect()
 }
 
+/// Like [`crowd`], but most waits name some recent claims as the only ones that they keep, and some are repeated with others.
+fn crowd_of_threads(seed: u64) -> History {
+    let mut random = Random::new(seed);
+    let mut log = crowd(seed);
+    let mut acquires: Vec<Command> = Vec::new();
+    for (at, (_, proposal)) in (0u64..).zip(&mut log) {
+        if !matches!(proposal.command, Command::Acquire(_) | Command::AcquireSet(_)) {
+            continue;
+        }
+        match random.pick(&acquires[acquires.len().saturating_sub(20)..]).cloned() {
+            Some(earlier) if random.percent(30) => proposal.command = earlier,
+            Some(_) | None => acquires.push(proposal.command.clone()),
+        }
+        if random.percent(80) {
+            let recent = (at.saturating_sub(60)..at).filter(|_| random.percent(30));
+            let claims =
+                recent.map(|number| ClaimId::new(format!("c{number}")).expect("a valid id")).collect();
+            proposal.command = Command::Holding { claims, command: Box::new(proposal.command.clone()) };
+        }
+    }
+    log
+}
+
 fn if_held(random: &mut Random) -> IfHeld {
     if random.percent(15) { IfHeld::Refuse } else { IfHeld::Queue { wait_ms: 100, keep_waiting: true } }
 }
@@ -114,6 +137,12 @@ fn contended_histories_match_the_model_for_any_batch_boundaries() {
         rows_stay_sound(Replica::new(), log)?;
         boundaries_change_nothing(seed, log)
     });
+}
+
+#[test]
+#[ignore = "slow: make test-all"]
+fn contended_histories_of_threads_match_the_model() {
+    for_each_of(cases().div_ceil(20), crowd_of_threads, |seed, log| equals_model(Replica::new(), seed, log));
 }
 
 /// The histories must reach more holders, waiters and claims per session than fit inline.

@@ -122,7 +122,9 @@ fn command_action(command: &Command) -> (&'static str, AuditLevel) {
     let admin = AuditLevel::Admin;
     let write = AuditLevel::Writes;
     match command {
-        Command::As { command, .. } | Command::Annotated { command, .. } => command_action(command),
+        Command::As { command, .. }
+        | Command::Annotated { command, .. }
+        | Command::Holding { command, .. } => command_action(command),
         Command::CreateNamespace { .. } => ("create-namespace", admin),
         Command::DeleteNamespace { .. } => ("delete-namespace", admin),
         Command::ForceRelease { .. } => ("force-release", admin),
@@ -225,7 +227,9 @@ impl fmt::Display for AccessRequest<'_> {
 
 fn write_command(f: &mut fmt::Formatter<'_>, command: &Command) -> fmt::Result {
     let resource = match command {
-        Command::As { command, .. } | Command::Annotated { command, .. } => AccessRequest::Write(command),
+        Command::As { command, .. }
+        | Command::Annotated { command, .. }
+        | Command::Holding { command, .. } => AccessRequest::Write(command),
         Command::CreateNamespace { name } | Command::DeleteNamespace { name } => {
             AccessRequest::Namespace(name)
         }

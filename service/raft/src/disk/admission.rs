@@ -331,7 +331,9 @@ impl Handle {
 
     fn adds_data(&self, command: &Command) -> bool {
         match command {
-            Command::As { command, .. } | Command::Annotated { command, .. } => self.adds_data(command),
+            Command::As { command, .. }
+            | Command::Annotated { command, .. }
+            | Command::Holding { command, .. } => self.adds_data(command),
             // The policy is small and bounded, and a full disk must not prevent a revocation or a key rotation.
             Command::Access(_) | Command::SetEncryptionKey { .. } | Command::Operate(_) => false,
             Command::History(HistoryCommand::Release(release)) => {

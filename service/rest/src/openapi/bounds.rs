@@ -18,6 +18,8 @@ fn field_limits() -> Vec<(&'static str, &'static str, Value)> {
     let list = |length_max: usize| json!({ "maxItems": length_max });
     let folder = json!({ "type": "string", "maxLength": limits::KEY_BYTES_MAX, "pattern": "(^|/)$" });
     let layers = || json!({ "minItems": 1, "maxItems": limits::LAYERS_MAX, "items": folder });
+    let holding =
+        || json!({ "maxItems": limits::HOLDING_MAX, "items": narrowed(id(), &json!({ "type": "string" })) });
     let labels = || {
         json!({
             "maxProperties": limits::SESSION_LABELS_MAX,
@@ -72,6 +74,8 @@ fn field_limits() -> Vec<(&'static str, &'static str, Value)> {
         ("RetentionChange", "age_ms", number(1, limits::RETAINED_MS_MAX)),
         ("RetentionChange", "bytes", number(1, limits::RETAINED_BYTES_MAX)),
         ("ClaimRequest", "min_hold_ms", number(0, limits::MIN_HOLD_MS_MAX)),
+        ("ClaimRequest", "holding", holding()),
+        ("LockSetRequest", "holding", holding()),
         ("MaintenanceRequest", "for_ms", number(1, limits::MAINTENANCE_MS_MAX)),
         (
             "MaintenanceRequest",

@@ -141,6 +141,14 @@ fn described(mut schemas: Schemas) -> Map<String, Value> {
         "type": ["integer", "null"],
         "format": "int64",
     });
+    for request in ["ClaimRequest", "LockSetRequest"] {
+        schemas[request]["properties"]["holding"] = json!({
+            "description": "Ids of the claims of `session` that the caller does not release while it waits. The check for \
+                            deadlocks assumes that other threads release the rest. Absent means all claims of the session. \
+                            A repeated request replaces the list.",
+            "type": ["array", "null"],
+        });
+    }
     let note = schemas["ChangeNote"]["properties"].clone();
     bounds::narrow(&mut schemas["DeletedVersion"]["properties"], &note);
     bounds::narrow(&mut schemas["WrittenVersion"]["allOf"][1]["properties"], &note);

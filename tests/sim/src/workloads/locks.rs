@@ -5,12 +5,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::{Rc, Weak};
 use std::time::Duration;
 
+use holdfast_api::ErrorCode;
 use holdfast_api::client::{LockGuard, Lost, WriteOptions};
 use holdfast_api::config::WriteGuard;
 use holdfast_api::lock_sets::LockSetView;
 use holdfast_api::query::ReadQuery;
+use holdfast_core::domain::Level;
 use rand::{random_bool, random_range};
 use serde_json::json;
+use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use super::{Actor, JSON, NAMESPACE, random_key, request, settle, unique_id};
@@ -208,4 +211,26 @@ pub(super) async fn use_lock_sets(actor: &Actor) -> Option<()> {
         }
     }
     actor.timed(PromptLocks, "the end of a session", session.end()).await.ok()
+}
+
+/// Two sessions wait for each other's lock. That is a deadlock only if the holder of each is also the one that waits.
+pub(super) async fn share_sessions(actor: &Actor) -> Option<()> {
+    let [left, right] = ["left", "right"].map(unique_id);
+    let lock = |name: &str| actor.client.lock(NAMESPACE, name).wait(secs(1));
+    let first = actor.client.session(secs(3)).start().await.ok()?;
+    let second = actor.client.session(secs(3)).start().await.ok()?;
+    let _left = lock(&left).session(&first).acquire().await.ok()?;
+    let _right = lock(&right).session(&second).acquire().await.ok()?;
+    let mut other_task = JoinSet::new();
+    other_task.spawn_local(lock(&left).session(&second).acquire());
+    sleep(random_ms(0..300)).await;
+    let error = lock(&right).session(&first).acquire().await.err();
+    let is_rejected = error.is_some_and(|error| error.code() == Some(ErrorCode::WouldDeadlock));
+    check!(
+        "deadlock",
+        !is_rejected || actor.cluster.settings.first_level < Level::SUSPENSION.0,
+        "the wait for {right} was rejected, although its holder does not wait in that session"
+    );
+    first.end().await.ok()?;
+    second.end().await.ok()
 }

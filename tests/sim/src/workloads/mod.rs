@@ -84,7 +84,7 @@ pub async fn start(cluster: &'static Cluster) -> JoinSet<()> {
             Feature::Holds => {
                 repeat!(4 * holds::outlast, 1 * holds::forfeit, 1 * holds::run_job, 1 * holds::pass_set)
             }
-            Feature::LockSets => repeat!(2 * locks::use_lock_sets),
+            Feature::LockSets => repeat!(2 * locks::use_lock_sets, 1 * locks::share_sessions),
             Feature::SingleAttempts => repeat!(3 * single_attempts::claim, 1 * single_attempts::write),
             Feature::LateKeepalives => repeat!(2 * single_attempts::renew_late),
             Feature::Watches => repeat!(

@@ -117,9 +117,9 @@ impl<T: Tables> Check<'_, T> {
     /// The patterns name every field, so that a new one cannot be added without a decision here.
     pub(super) fn command(&self, command: &Command) -> Step {
         match command {
-            Command::As { requester: _, command } | Command::Annotated { annotation: _, command } => {
-                self.command(command)
-            }
+            Command::As { requester: _, command }
+            | Command::Annotated { annotation: _, command }
+            | Command::Holding { claims: _, command } => self.command(command),
             Command::Found { .. }
             | Command::Tick
             | Command::Expire(_)

@@ -24,10 +24,12 @@ impl Command {
         }
     }
 
-    /// Returns the command without [`Command::As`] and [`Command::Annotated`] around it.
+    /// Returns the command without [`Command::As`], [`Command::Annotated`] and [`Command::Holding`] around it.
     #[must_use]
     pub fn inner(&self) -> &Self {
-        if let Self::As { command, .. } | Self::Annotated { command, .. } = self {
+        if let Self::As { command, .. } | Self::Annotated { command, .. } | Self::Holding { command, .. } =
+            self
+        {
             command.inner()
         } else {
             self
@@ -36,7 +38,9 @@ impl Command {
 
     /// Like [`Command::inner`].
     pub fn inner_mut(&mut self) -> &mut Self {
-        if let Self::As { command, .. } | Self::Annotated { command, .. } = self {
+        if let Self::As { command, .. } | Self::Annotated { command, .. } | Self::Holding { command, .. } =
+            self
+        {
             command.inner_mut()
         } else {
             self

@@ -112,9 +112,9 @@ impl<T: Tables> View<'_, T> {
         plan: Option<&WritePlan<'_>>,
     ) -> Result<Option<QuotaExceeded>, Fault> {
         match command {
-            Command::As { command, .. } | Command::Annotated { command, .. } => {
-                self.exceeded_quota(policy, limits, command, plan)
-            }
+            Command::As { command, .. }
+            | Command::Annotated { command, .. }
+            | Command::Holding { command, .. } => self.exceeded_quota(policy, limits, command, plan),
             Command::CreateSession { id, spec: _ } if self.session(id)?.is_some() => Ok(None),
             Command::CreateSession { .. } => self.exceeded_by_session(limits),
             Command::Lock(LockCommand::Close(close)) if self.hold(&close.lock)?.is_some() => Ok(None),

@@ -36,7 +36,9 @@ impl Command {
     /// Returns the write of keys that this command is, if any.
     pub(crate) fn key_write(&self) -> Option<KeyWrite<'_>> {
         match self {
-            Self::As { command, .. } | Self::Annotated { command, .. } => command.key_write(),
+            Self::As { command, .. } | Self::Annotated { command, .. } | Self::Holding { command, .. } => {
+                command.key_write()
+            }
             Self::PutConfig(put) => Some(KeyWrite::Put(put)),
             Self::DeleteConfig(delete) => Some(KeyWrite::Delete(delete)),
             Self::RollbackConfig(rollback) => Some(KeyWrite::Rollback(rollback)),

@@ -1,7 +1,7 @@
 //! Claims: a client's request to hold a lock, from acquisition or queueing to its end.
 
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::domain::entry::Entry;
 use crate::domain::locks::lock::{Lock, holder_with_token, holders_of, position_of};
@@ -36,6 +36,9 @@ pub(crate) struct Claim {
     pub(crate) label: String,
     /// Whether it is held or queued.
     pub(crate) status: ClaimStatus,
+    /// The claims of its session that are not released while it waits; `None` means all. A set has it in its own claim.
+    #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "record::appended")]
+    pub(crate) holding: Option<BTreeSet<ClaimId>>,
 }
 
 /// The lock or locks that a claim is for.
@@ -122,7 +125,11 @@ impl<T: Tables> Entry<'_, '_, T> {
     }
 
     /// Acquires a lock or queues for it. If the claim already exists, returns its status.
-    pub(crate) fn acquire(&mut self, acquire: &Acquire) -> Result<Outcome, Fault> {
+    pub(crate) fn acquire(
+        &mut self,
+        acquire: &Acquire,
+        holding: Option<&BTreeSet<ClaimId>>,
+    ) -> Result<Outcome, Fault> {
         let Acquire { claim: claim_ref, owner, mode, if_held, label: _ } = acquire;
         if self.namespace(&claim_ref.lock.namespace)?.is_none() {
             return Ok(Err(Rejection::NamespaceNotFound));
@@ -134,6 +141,9 @@ impl<T: Tables> Entry<'_, '_, T> {
         // A retry is recognized before the limits are checked, so that a full queue or session cannot hide its grant.
         match known(self.rows, claim_ref)? {
             Some(KnownClaim::Live(claim)) if claim.is_asked_by(acquire) => {
+                if let Some(refusal) = self.update_holding(claim_ref, &claim, holding)? {
+                    return Ok(Err(refusal));
+                }
                 return self.status(claim_ref, claim).map(Ok);
             }
             Some(KnownClaim::Live(_)) => return Ok(Err(Rejection::ClaimConflict)),
@@ -178,11 +188,11 @@ impl<T: Tables> Entry<'_, '_, T> {
         // A session that this claim creates owns nothing yet, so it cannot close a cycle.
         if let ClaimOwner::Session(session) = owner {
             let wanted = BTreeMap::from([(claim_ref.lock.lock.clone(), *mode)]);
-            if let Some(refusal) = self.check_deadlock(session, &claim_ref.lock.namespace, &wanted)? {
+            if let Some(refusal) = self.check_deadlock(session, claim_ref, &wanted, holding)? {
                 return Ok(Err(refusal));
             }
         }
-        self.begin_queued(acquire, lock, wait).map(Ok)
+        self.begin_queued(acquire, lock, wait, holding).map(Ok)
     }
 
     /// Returns a rejection if the lock has the maximum number of claims.
@@ -223,7 +233,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         self.mark_in_use(&mut lock);
         self.hold(&acquire.claim, &mut lock, acquire.mode, token);
         let status = ClaimStatus::Held { token, since: self.meta.time };
-        let session = self.begin(acquire, &lock, status, revision)?;
+        let session = self.begin(acquire, &lock, status, revision, None)?;
         let claim = acquire.claim.clone();
         let mode = acquire.mode;
         let granted = Change::ClaimGranted { claim, session: session.clone(), mode, token };
@@ -236,6 +246,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         acquire: &Acquire,
         mut lock: Lock,
         (wait_ms, keep_waiting): (u64, bool),
+        holding: Option<&BTreeSet<ClaimId>>,
     ) -> Result<Success, Fault> {
         let enqueued = self.take_revision();
         let lock_ref = &acquire.claim.lock;
@@ -244,7 +255,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         let position = lock.queued;
         self.enqueue(&acquire.claim, &mut lock, acquire.mode, enqueued);
         let status = ClaimStatus::Queued { enqueued, since: self.meta.time, wait_ms, keep_waiting };
-        let session = self.begin(acquire, &lock, status, enqueued)?;
+        let session = self.begin(acquire, &lock, status, enqueued, holding)?;
         let claim = acquire.claim.clone();
         let mode = acquire.mode;
         let queued = Change::ClaimQueued { claim, session: session.clone(), mode, wait_ms, keep_waiting };
@@ -260,6 +271,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         lock: &Lock,
         status: ClaimStatus,
         revision: Revision,
+        holding: Option<&BTreeSet<ClaimId>>,
     ) -> Result<SessionId, Fault> {
         let Acquire { claim: claim_ref, owner, mode, if_held: _, label } = acquire;
         let target = ClaimTarget::Lock(*mode);
@@ -274,7 +286,14 @@ impl<T: Tables> Entry<'_, '_, T> {
             self.own_claim(&id, &mut session, claim_ref)?;
             self.put_session(&id, &session);
         }
-        let claim = Claim { session: id, own_ttl_ms, target, label: label.clone(), status };
+        let claim = Claim {
+            session: id,
+            own_ttl_ms,
+            target,
+            label: label.clone(),
+            status,
+            holding: holding.cloned(),
+        };
         self.add_claim(claim_ref, &claim)?;
         self.put_lock(&claim_ref.lock, lock);
         Ok(claim.session)
@@ -563,6 +582,11 @@ pub(crate) fn check_kind(name: &LockName, lock: &Lock, mode: LockMode) -> Option
 }
 
 impl Claim {
+    /// Returns whether the claim is queued, and keeps other claims than these.
+    pub(super) fn waits_with_other_holding(&self, holding: Option<&BTreeSet<ClaimId>>) -> bool {
+        matches!(self.status, ClaimStatus::Queued { .. }) && self.holding.as_ref() != holding
+    }
+
     /// Returns whether the claim is queued, and was queued at `revision`.
     pub(crate) fn waits_since(&self, revision: Revision) -> bool {
         match self.status {

@@ -1,10 +1,12 @@
 //! The commands for locks that need cluster level 5.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 
-use crate::SessionId;
 use crate::domain::entry::Entry;
 use crate::domain::{Acquire, ClaimRef, EndReason, Fault, LockRef, Outcome, Tables};
+use crate::{ClaimId, SessionId};
 
 /// A command for locks.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -30,9 +32,15 @@ pub struct Maintenance {
 }
 
 impl<T: Tables> Entry<'_, '_, T> {
-    pub(crate) fn lock_command(&mut self, command: &LockCommand) -> Result<Outcome, Fault> {
+    pub(crate) fn lock_command(
+        &mut self,
+        command: &LockCommand,
+        holding: Option<&BTreeSet<ClaimId>>,
+    ) -> Result<Outcome, Fault> {
         match command {
-            LockCommand::Acquire { acquire, min_hold_ms } => self.acquire_with_hold(acquire, *min_hold_ms),
+            LockCommand::Acquire { acquire, min_hold_ms } => {
+                self.acquire_with_hold(acquire, *min_hold_ms, holding)
+            }
             LockCommand::Close(maintenance) => self.close_for_maintenance(maintenance),
             LockCommand::Downgrade { claim } => self.downgrade(claim),
             LockCommand::Forfeit { session } => self.end_session(session, EndReason::Expired),

@@ -3,6 +3,8 @@
 //! A lock's own row only says until when it is closed, which is all that a grant looks at. The row here has the reasons,
 //! so that lifting one of them leaves the others, and above all a lock delay, in force.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 
 use super::claim::{Claim, ClaimStatus};
@@ -144,8 +146,9 @@ impl<T: Tables> Entry<'_, '_, T> {
         &mut self,
         acquire: &Acquire,
         min_hold_ms: u64,
+        holding: Option<&BTreeSet<ClaimId>>,
     ) -> Result<Outcome, Fault> {
-        let outcome = self.acquire(acquire)?;
+        let outcome = self.acquire(acquire, holding)?;
         if matches!(outcome, Ok(Success::Held { .. })) {
             return Ok(self.hold_lock(&acquire.claim, min_hold_ms)?.and(outcome));
         }

@@ -5,7 +5,7 @@
 //! and fits. All locks are then granted in one entry. Ending any part ends the whole
 //! set.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::domain::entry::Entry;
 use crate::domain::locks::claim::{
@@ -19,9 +19,16 @@ use crate::domain::{
     tables::key,
 };
 use crate::limits::{HOLDERS_SHOWN_MAX, LOCK_SET_MAX};
-use crate::{FencingToken, LockName, Revision};
+use crate::{ClaimId, FencingToken, LockName, Revision};
 
 impl Claim {
+    /// Returns the own claim of a new set, or one of its parts.
+    fn of_set(acquire: &AcquireSet, target: ClaimTarget, status: ClaimStatus) -> Self {
+        let session = acquire.session.clone();
+        let label = acquire.label.clone();
+        Self { session, own_ttl_ms: None, target, label, status, holding: None }
+    }
+
     /// Returns the locks of a set's own claim.
     pub(super) fn locks(&self, set_ref: &ClaimRef) -> Result<&BTreeMap<LockName, LockMode>, Fault> {
         let ClaimTarget::Set(locks) = &self.target else {
@@ -39,7 +46,11 @@ impl Claim {
 impl<T: Tables> Entry<'_, '_, T> {
     /// Acquires all locks of a set or queues for all of them. If the set already exists, returns
     /// its status.
-    pub(crate) fn acquire_set(&mut self, acquire: &AcquireSet) -> Result<Outcome, Fault> {
+    pub(crate) fn acquire_set(
+        &mut self,
+        acquire: &AcquireSet,
+        holding: Option<&BTreeSet<ClaimId>>,
+    ) -> Result<Outcome, Fault> {
         let AcquireSet { namespace, claim, session, locks, if_held, label: _ } = acquire;
         if self.namespace(namespace)?.is_none() {
             return Ok(Err(Rejection::NamespaceNotFound));
@@ -54,13 +65,13 @@ impl<T: Tables> Entry<'_, '_, T> {
         let set_ref = ClaimRef::lock_set(namespace.clone(), claim.clone());
         // A retry is recognized before the capacity checks, which its first attempt may have exhausted.
         match known(self.rows, &set_ref)? {
-            Some(KnownClaim::Live(set)) => {
-                return if set.is_set_asked_by(acquire) {
-                    self.status_of_set(&set_ref, &set, locks).map(Ok)
-                } else {
-                    Ok(Err(Rejection::ClaimConflict))
-                };
+            Some(KnownClaim::Live(set)) if set.is_set_asked_by(acquire) => {
+                if let Some(refusal) = self.update_holding(&set_ref, &set, holding)? {
+                    return Ok(Err(refusal));
+                }
+                return self.status_of_set(&set_ref, &set, locks).map(Ok);
             }
+            Some(KnownClaim::Live(_)) => return Ok(Err(Rejection::ClaimConflict)),
             Some(KnownClaim::Ended(ended)) => return Ok(Err(ended.refusal())),
             None => {}
         }
@@ -107,10 +118,10 @@ impl<T: Tables> Entry<'_, '_, T> {
         if at_once {
             return self.begin_set_held(acquire, &set_ref).map(Ok);
         }
-        if let Some(refusal) = self.check_deadlock(session, namespace, locks)? {
+        if let Some(refusal) = self.check_deadlock(session, &set_ref, locks, holding)? {
             return Ok(Err(refusal));
         }
-        self.begin_set_queued(acquire, &set_ref).map(Ok)
+        self.begin_set_queued(acquire, &set_ref, holding).map(Ok)
     }
 
     /// Returns whether a new set will wait for a maintenance hold, which saves it the search of its queues.
@@ -147,12 +158,8 @@ impl<T: Tables> Entry<'_, '_, T> {
             self.mark_in_use(&mut lock);
             self.hold(&part_ref, &mut lock, *mode, token);
             self.put_lock(&part_ref.lock, &lock);
-            self.begin_of_set(
-                acquire,
-                &part_ref,
-                ClaimTarget::Part(*mode),
-                ClaimStatus::Held { token, since },
-            )?;
+            let part = Claim::of_set(acquire, ClaimTarget::Part(*mode), ClaimStatus::Held { token, since });
+            self.add_claim(&part_ref, &part)?;
             let session = acquire.session.clone();
             let granted = Change::ClaimGranted { claim: part_ref, session, mode: *mode, token };
             self.emit(token.revision(), granted);
@@ -161,7 +168,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         }
 
         let status = ClaimStatus::Held { token: last, since };
-        self.begin_of_set(acquire, set_ref, ClaimTarget::Set(acquire.locks.clone()), status)?;
+        self.add_claim(set_ref, &Claim::of_set(acquire, ClaimTarget::Set(acquire.locks.clone()), status))?;
         self.own_set(acquire, set_ref)?;
         let session = acquire.session.clone();
         let granted = Change::SetGranted { claim: set_ref.clone(), session: session.clone() };
@@ -169,7 +176,12 @@ impl<T: Tables> Entry<'_, '_, T> {
         Ok(Success::SetHeld { tokens, session, granted: true })
     }
 
-    fn begin_set_queued(&mut self, acquire: &AcquireSet, set_ref: &ClaimRef) -> Result<Success, Fault> {
+    fn begin_set_queued(
+        &mut self,
+        acquire: &AcquireSet,
+        set_ref: &ClaimRef,
+        holding: Option<&BTreeSet<ClaimId>>,
+    ) -> Result<Success, Fault> {
         // All parts share one revision, so any two sets are in the same order in every queue that they share.
         let enqueued = self.take_revision();
         let since = self.meta.time;
@@ -189,7 +201,7 @@ impl<T: Tables> Entry<'_, '_, T> {
             let wait_ms = 0;
             let keep_waiting = true;
             let status = ClaimStatus::Queued { enqueued, since, wait_ms, keep_waiting };
-            self.begin_of_set(acquire, &part_ref, ClaimTarget::Part(*mode), status)?;
+            self.add_claim(&part_ref, &Claim::of_set(acquire, ClaimTarget::Part(*mode), status))?;
             let session = acquire.session.clone();
             let claim = part_ref;
             let queued = Change::ClaimQueued { claim, session, mode: *mode, wait_ms, keep_waiting };
@@ -197,24 +209,13 @@ impl<T: Tables> Entry<'_, '_, T> {
         }
 
         let status = ClaimStatus::Queued { enqueued, since, wait_ms, keep_waiting };
-        self.begin_of_set(acquire, set_ref, ClaimTarget::Set(acquire.locks.clone()), status)?;
+        let set = Claim::of_set(acquire, ClaimTarget::Set(acquire.locks.clone()), status);
+        self.add_claim(set_ref, &Claim { holding: holding.cloned(), ..set })?;
         self.own_set(acquire, set_ref)?;
         let claim = set_ref.clone();
         let session = acquire.session.clone();
         self.emit(enqueued, Change::SetQueued { claim, session: session.clone(), wait_ms, keep_waiting });
         Ok(Success::SetQueued { enqueued, session, positions, queued: true })
-    }
-
-    fn begin_of_set(
-        &mut self,
-        acquire: &AcquireSet,
-        claim_ref: &ClaimRef,
-        target: ClaimTarget,
-        status: ClaimStatus,
-    ) -> Result<(), Fault> {
-        let session = acquire.session.clone();
-        let label = acquire.label.clone();
-        self.add_claim(claim_ref, &Claim { session, own_ttl_ms: None, target, label, status })
     }
 
     fn own_set(&mut self, acquire: &AcquireSet, set_ref: &ClaimRef) -> Result<(), Fault> {

@@ -12,3 +12,4 @@ pub(super) mod lock_set;
 mod queue;
 mod repeat;
 mod suspension;
+mod wait_graph;

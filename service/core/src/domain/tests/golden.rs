@@ -200,6 +200,7 @@ const fn command_name(command: &Command) -> &'static str {
         | Command::History(_)
         | Command::SetEncryptionKey { .. }
         | Command::Operate(_)
+        | Command::Holding { .. }
         | Command::Annotated { .. } => LATER_LEVEL,
     }
 }
@@ -519,6 +520,7 @@ fn add_records(lines: &mut GoldenLines) {
         target: ClaimTarget::Lock(LockMode::Exclusive),
         label: "label".to_owned(),
         status: ClaimStatus::Held { token: token(300), since: time },
+        holding: None,
     };
     lines.claim("held", &held);
     let status = ClaimStatus::Queued { enqueued: rev(300), since: time, wait_ms: 300, keep_waiting: true };

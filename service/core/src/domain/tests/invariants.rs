@@ -192,7 +192,8 @@ fn break_one(invariant: Invariant, rows: &mut RawTables) {
             let status = ClaimStatus::Held { token: token(9), since: LogTime::ZERO };
             let session = id("b");
             let target = ClaimTarget::Lock(LockMode::Exclusive);
-            let claim = Claim { session, own_ttl_ms: None, target, label: String::new(), status };
+            let claim =
+                Claim { session, own_ttl_ms: None, target, label: String::new(), status, holding: None };
             let second = claim_ref("held", "second");
             rows.put(Table::Claim, key::claim(&second), &KnownClaim::<Claim, ClaimTombstone>::Live(claim));
             rows.lock("held", |lock| {

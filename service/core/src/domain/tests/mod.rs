@@ -30,6 +30,7 @@ mod schemas;
 mod seeded_bugs;
 mod sessions;
 mod suspension;
+mod threads;
 mod tombstones;
 mod trees;
 mod txn;

@@ -23,13 +23,13 @@ fn store_at(level: Level) -> CheckedStore {
     store
 }
 
-fn close(lock: &str, for_ms: u64) -> Command {
+pub(super) fn close(lock: &str, for_ms: u64) -> Command {
     let maintenance =
         Maintenance { lock: lock_ref(lock), for_ms, by: "ops".to_owned(), reason: String::new() };
     Command::Lock(LockCommand::Close(maintenance))
 }
 
-fn queue_set(locks: &[&str], claim: &str, session: &str) -> Command {
+pub(super) fn queue_set(locks: &[&str], claim: &str, session: &str) -> Command {
     Command::AcquireSet(AcquireSet {
         namespace: default_ns(),
         claim: ClaimId::new(claim).unwrap(),

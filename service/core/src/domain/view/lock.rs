@@ -158,7 +158,7 @@ impl<T: Tables> View<'_, T> {
             None => return Ok(None),
         };
         let now = self.meta()?.time;
-        let Claim { session, own_ttl_ms: _, target, label, status } = claim;
+        let Claim { session, own_ttl_ms: _, target, label, status, holding: _ } = claim;
         let mode = target.mode();
         Ok(Some(match status {
             ClaimStatus::Held { token, since } => {
@@ -194,7 +194,9 @@ impl<T: Tables> View<'_, T> {
             Some(KnownClaim::Ended(ended)) => return Ok(Some(LockSetState::Ended { reason: ended.reason })),
             None => return Ok(None),
         };
-        let Claim { session, own_ttl_ms: _, target: ClaimTarget::Set(locks), label, status } = set else {
+        let Claim { session, own_ttl_ms: _, target: ClaimTarget::Set(locks), label, status, holding: _ } =
+            set
+        else {
             return Err(Fault::damaged(Table::Claim, &key::claim(&set_ref), "the claim is not a lock set"));
         };
         Ok(Some(match status {
@@ -277,7 +279,8 @@ impl<T: Tables> View<'_, T> {
         for (key, value) in record::rows(self.0, Table::Queue, &lock.queue_range(lock_ref), limit)? {
             let PositionRow { claim } = record::open(Table::Queue, &key, &value)?;
             let claim_ref = ClaimRef { lock: lock_ref.clone(), claim };
-            let Claim { session, own_ttl_ms: _, target, label, status } = self.claim_row(&claim_ref)?;
+            let Claim { session, own_ttl_ms: _, target, label, status, holding: _ } =
+                self.claim_row(&claim_ref)?;
             let ClaimStatus::Queued { enqueued, since, .. } = status else {
                 let key = key::claim(&claim_ref);
                 return Err(Fault::damaged(

@@ -86,6 +86,7 @@ generators! {
     Command::Lock(LockCommand::Forfeit { .. }) => 2, |g| Command::Lock(LockCommand::Forfeit { session: g.some_session() });
     Command::SetEncryptionKey { .. } => 1, |g| Command::SetEncryptionKey { fingerprint: KeyFingerprint(g.random.below(3).to_be_bytes()) };
     Command::Operate(_) => 1, Generator::operate;
+    Command::Holding { .. } => 8, Generator::acquire_holding;
 }
 
 /// Like [`history`](super::history), with every command. The cluster passes through each level.
@@ -111,9 +112,7 @@ fn history(seed: u64, len: usize, tree_quarters: usize) -> Vec<(LeaderId, Propos
         } else {
             generator.command_at(at, &bindings, len / 3)
         };
-        // No command needs the newest level, so the last entries of every second history raise it.
-        let level = if len < at && seed.is_multiple_of(2) { crate::domain::LEVEL } else { command.level() };
-        let mut proposal = Proposal { level, time: generator.time(), replay: None, command };
+        let mut proposal = Proposal { level: command.level(), time: generator.time(), replay: None, command };
         if at > 0 && generator.random.percent(generator.profile.keyed_percent) {
             proposal = generator.keyed(proposal, false);
         }
@@ -170,6 +169,7 @@ impl Generator {
             _ if at < bindings.start => Level::FIRST,
             _ if at < etcd_from => Level::ACCESS,
             _ if at < 3 * etcd_from => Level::ETCD,
+            _ if at < 3 * etcd_from + etcd_from / 3 => Level::HOLDS,
             _ => crate::domain::LEVEL,
         };
         loop {
@@ -229,6 +229,16 @@ impl Generator {
         };
         let requester = Requester { actor, is_enforced: self.random.percent(90) };
         Command::As { requester, command: Box::new(command) }
+    }
+
+    fn acquire_holding(&mut self) -> Command {
+        let command = if self.random.percent(75) {
+            Command::Acquire(self.acquire())
+        } else {
+            Command::AcquireSet(self.acquire_set())
+        };
+        let claims = (0..self.random.below(3)).map(|_| self.some_claim().claim).collect();
+        Command::Holding { claims, command: Box::new(command) }
     }
 
     fn close_lock(&mut self) -> Command {

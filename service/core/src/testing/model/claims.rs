@@ -18,12 +18,12 @@ impl Model {
     pub(super) fn acquire(&mut self, acquire: &Acquire, events: &mut Vec<Event>) -> Outcome {
         self.check_namespace(&acquire.claim.lock.namespace)?;
         check_permits(acquire.mode)?;
-        if let Some(live) = self.claim(&acquire.claim) {
-            return if self.has_same_body(live, acquire) {
-                Ok(self.state_now(live))
-            } else {
-                Err(Rejection::ClaimConflict)
-            };
+        if let Some(live) = self.claim(&acquire.claim).cloned() {
+            if !self.has_same_body(&live, acquire) {
+                return Err(Rejection::ClaimConflict);
+            }
+            self.update_holding(live.enqueued())?;
+            return Ok(self.state_now(&live));
         }
         self.refuse_ended(&acquire.claim)?;
         self.check_owner(&acquire.owner)?;
@@ -42,7 +42,7 @@ impl Model {
         }
         self.check_room_in_queue(lock)?;
         if let (false, ClaimOwner::Session(session)) = (at_once, &acquire.owner) {
-            self.check_deadlock(session, &BTreeMap::from([(lock.clone(), mode)]))?;
+            self.check_deadlock(session, &acquire.claim.claim, &BTreeMap::from([(lock.clone(), mode)]))?;
         }
         let revision = self.take_revision();
         let session = self.owner_session(acquire, revision, events);

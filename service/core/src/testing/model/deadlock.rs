@@ -3,24 +3,41 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::domain::{ClaimRef, LockMode, LockRef, Rejection, StuckWait};
-use crate::{Revision, SessionId, limits};
+use crate::{ClaimId, Revision, SessionId, limits};
 
 use super::Model;
 use super::claims::fits_beside;
 
-/// A waiting claim or set. The new wait has no revision yet, and is the last.
+/// A waiting claim or set.
 #[derive(Debug, Clone)]
 struct PendingWait {
-    enqueued: Option<Revision>,
+    enqueued: Revision,
     session: SessionId,
+    claim: ClaimId,
     parts: BTreeMap<LockRef, LockMode>,
+    holding: Option<BTreeSet<ClaimId>>,
+}
+
+#[derive(Debug, Clone)]
+struct PendingHold {
+    lock: LockRef,
+    session: SessionId,
+    claim: ClaimId,
+    mode: LockMode,
 }
 
 /// The holders and waiters that remain during the reduction.
 #[derive(Debug, Clone, Default)]
 struct Reduction {
-    holds: Vec<(LockRef, SessionId, LockMode)>,
+    holds: Vec<PendingHold>,
     waits: Vec<PendingWait>,
+}
+
+impl PendingWait {
+    fn keeps(&self, hold: &PendingHold) -> bool {
+        self.session == hold.session
+            && self.holding.as_ref().is_none_or(|claims| claims.contains(&hold.claim))
+    }
 }
 
 impl Reduction {
@@ -29,57 +46,76 @@ impl Reduction {
     }
 
     fn fits(&self, wait: usize, lock: &LockRef) -> bool {
-        let held: Vec<_> = self.holds.iter().filter(|(l, ..)| l == lock).map(|(.., mode)| *mode).collect();
+        let held: Vec<_> =
+            self.holds.iter().filter(|hold| hold.lock == *lock).map(|hold| hold.mode).collect();
         self.head(lock) == Some(wait) && fits_beside(&held, self.waits[wait].parts[lock])
     }
 
     /// Releases and grants until nothing changes.
     fn reduce(&mut self) {
         loop {
-            let waiting: BTreeSet<_> = self.waits.iter().map(|w| w.session.clone()).collect();
             let before = self.holds.len() + self.waits.len();
-            self.holds.retain(|(_, session, _)| waiting.contains(session));
+            self.holds.retain(|hold| self.waits.iter().any(|wait| wait.keeps(hold)));
             let next = (0..self.waits.len())
                 .find(|wait| self.waits[*wait].parts.keys().all(|lock| self.fits(*wait, lock)));
             if let Some(next) = next {
-                let PendingWait { session, parts, .. } = self.waits.remove(next);
-                self.holds.extend(parts.into_iter().map(|(lock, mode)| (lock, session.clone(), mode)));
+                let PendingWait { session, claim, parts, .. } = self.waits.remove(next);
+                for (lock, mode) in parts {
+                    self.holds.push(PendingHold {
+                        lock,
+                        session: session.clone(),
+                        claim: claim.clone(),
+                        mode,
+                    });
+                }
             } else if before == self.holds.len() + self.waits.len() {
                 return;
             }
         }
     }
 
-    /// Returns the wait that blocks `wait` at a lock: the head of the queue, or the oldest wait of
-    /// the first session that holds it.
+    /// Returns the wait that blocks `wait` at a lock: the head of the queue, or the oldest wait that
+    /// keeps the lock in the first session that holds it.
     fn held_up_by(&self, wait: usize, lock: &LockRef) -> Option<usize> {
         if self.head(lock) != Some(wait) {
             return self.head(lock);
         }
-        let holders: BTreeSet<_> = self.holds.iter().filter(|(l, ..)| l == lock).map(|(_, s, _)| s).collect();
-        self.waits.iter().position(|w| Some(&w.session) == holders.first().copied())
+        let holds = || self.holds.iter().filter(|hold| hold.lock == *lock);
+        let first = holds().map(|hold| &hold.session).min()?;
+        self.waits.iter().position(|wait| wait.session == *first && holds().any(|hold| wait.keeps(hold)))
     }
 }
 
 impl Model {
+    fn pending_wait(
+        &self,
+        enqueued: Revision,
+        session: &SessionId,
+        claim: &ClaimId,
+        parts: BTreeMap<LockRef, LockMode>,
+    ) -> PendingWait {
+        let holding = self.holding.get(&enqueued).cloned().flatten();
+        PendingWait { enqueued, session: session.clone(), claim: claim.clone(), parts, holding }
+    }
+
     fn rest(&self) -> Reduction {
         let mut rest = Reduction::default();
-        for claim in &self.claims {
-            let lock = claim.claim.lock.clone();
-            let session = claim.session.clone();
-            match claim.enqueued() {
-                None => rest.holds.push((lock, session, claim.mode)),
-                Some(_) if claim.in_set => {}
+        for live in &self.claims {
+            let ClaimRef { lock, claim } = live.claim.clone();
+            let mode = live.mode;
+            match live.enqueued() {
+                None => rest.holds.push(PendingHold { lock, session: live.session.clone(), claim, mode }),
+                Some(_) if live.in_set => {}
                 Some(enqueued) => {
-                    let parts = BTreeMap::from([(lock, claim.mode)]);
-                    rest.waits.push(PendingWait { enqueued: Some(enqueued), session, parts });
+                    let parts = BTreeMap::from([(lock, mode)]);
+                    rest.waits.push(self.pending_wait(enqueued, &live.session, &claim, parts));
                 }
             }
         }
-        for set in self.sets.iter().filter(|s| s.enqueued.is_some()) {
-            let lock = |name| ClaimRef::of_lock(&set.claim, name).lock;
-            let parts = set.locks.iter().map(|(name, mode)| (lock(name), *mode)).collect();
-            rest.waits.push(PendingWait { enqueued: set.enqueued, session: set.session.clone(), parts });
+        for set in &self.sets {
+            let Some(enqueued) = set.enqueued else { continue };
+            let parts = set.locks.iter().map(|(name, mode)| (set.claim.of_lock(name).lock, *mode)).collect();
+            rest.waits.push(self.pending_wait(enqueued, &set.session, &set.claim.claim, parts));
         }
         rest.waits.sort_by_key(|w| w.enqueued);
         rest
@@ -87,15 +123,30 @@ impl Model {
 
     /// Refuses a wait that would never end.
     pub(super) fn check_deadlock(
-        &self,
+        &mut self,
         session: &SessionId,
+        claim: &ClaimId,
         wanted: &BTreeMap<LockRef, LockMode>,
     ) -> Result<(), Rejection> {
+        let enqueued = self.revision.next();
         let mut rest = self.rest();
-        rest.waits.push(PendingWait { enqueued: None, session: session.clone(), parts: wanted.clone() });
+        rest.waits.push(self.pending_wait(enqueued, session, claim, wanted.clone()));
+        self.set_holding(rest, enqueued)
+    }
+
+    /// Gives a claim that is asked for again the claims of the new request, if it is queued.
+    pub(super) fn update_holding(&mut self, enqueued: Option<Revision>) -> Result<(), Rejection> {
+        enqueued.map_or(Ok(()), |enqueued| self.set_holding(self.rest(), enqueued))
+    }
+
+    fn set_holding(&mut self, mut rest: Reduction, enqueued: Revision) -> Result<(), Rejection> {
+        for wait in rest.waits.iter_mut().filter(|wait| wait.enqueued == enqueued) {
+            wait.holding.clone_from(&self.asked_holding);
+        }
         rest.reduce();
-        let mut at = rest.waits.iter().position(|w| w.enqueued.is_none());
+        let mut at = rest.waits.iter().position(|w| w.enqueued == enqueued);
         if at.is_none() {
+            self.holding.insert(enqueued, self.asked_holding.clone());
             return Ok(());
         }
         let mut stuck = Vec::new();

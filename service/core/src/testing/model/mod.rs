@@ -256,6 +256,10 @@ pub struct Model {
     serves_etcd: bool,
     /// The oldest revision at which etcd clients may read each namespace.
     etcd_floors: BTreeMap<NamespaceName, Revision>,
+    /// The claims that a wait has named, by the revision that queued it.
+    holding: BTreeMap<Revision, Option<BTreeSet<ClaimId>>>,
+    /// The claims that the running command names.
+    asked_holding: Option<BTreeSet<ClaimId>>,
 }
 
 impl Model {
@@ -330,6 +334,12 @@ impl Model {
             Command::WriteBatch(batch) => self.write_batch(batch, events),
             Command::RollbackPrefix(rollback) => self.rollback_prefix(rollback, events),
             Command::Annotated { annotation: _, command } => self.run(leader, command, events),
+            Command::Holding { claims, command } => {
+                self.asked_holding = Some(claims.clone());
+                let outcome = self.run(leader, command, events);
+                self.asked_holding = None;
+                outcome
+            }
             Command::Etcd(command) => self.etcd(command, events),
             Command::As { .. }
             | Command::Access(_)

@@ -18,12 +18,12 @@ impl Model {
         }
         locks.values().try_for_each(|mode| check_permits(*mode))?;
         let set_ref = ClaimRef::lock_set(namespace.clone(), claim.clone());
-        if let Some(live) = self.set(&set_ref) {
-            return if live.session == *session && live.locks == *locks {
-                Ok(self.set_state_now(live))
-            } else {
-                Err(Rejection::ClaimConflict)
-            };
+        if let Some(live) = self.set(&set_ref).cloned() {
+            if live.session != *session || live.locks != *locks {
+                return Err(Rejection::ClaimConflict);
+            }
+            self.update_holding(live.enqueued)?;
+            return Ok(self.set_state_now(&live));
         }
         self.refuse_ended(&set_ref)?;
         for lock in locks.keys() {
@@ -54,7 +54,7 @@ impl Model {
         }
         if !at_once {
             let wanted = locks.iter().map(|(name, mode)| (set_ref.of_lock(name).lock, *mode)).collect();
-            self.check_deadlock(session, &wanted)?;
+            self.check_deadlock(session, &set_ref.claim, &wanted)?;
         }
 
         let enqueued = if at_once { self.revision.next() } else { self.take_revision() };

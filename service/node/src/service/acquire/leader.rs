@@ -95,7 +95,7 @@ impl Operation for Enqueue {
         if self.request.is_some() && leader.raft.read(|view| view.is_repeated_claim(&command))? {
             return Box::pin(self.resume(leader, requester, &command)).await;
         }
-        if let (Acquisition::Claim(acquire), Some(_)) = (&self.acquisition, self.request)
+        if let (Command::Acquire(acquire), Some(_)) = (command.inner(), self.request)
             && leader.waits.has_rival(&acquire.claim)
         {
             // The claim will only be queued. In a group of its own, it would delay the holder's release by a whole commit.

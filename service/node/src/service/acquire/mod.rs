@@ -8,17 +8,17 @@
 
 mod leader;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use holdfast_core::access::Policy;
 use holdfast_core::domain::{
-    Acquire, AcquireSet, ClaimOwner, ClaimRef, ClaimState, Command, EndReason, Holder, IfHeld, LockCommand,
-    LockRef, LockSetState, Rejection, WaitRef,
+    Acquire, AcquireSet, ClaimOwner, ClaimRef, ClaimState, Command, EndReason, Holder, IfHeld, Level,
+    LockCommand, LockRef, LockSetState, Rejection, WaitRef,
 };
-use holdfast_core::{FencingToken, LockName, Revision, SessionId};
+use holdfast_core::{ClaimId, FencingToken, LockName, Revision, SessionId};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -44,6 +44,8 @@ pub enum Acquisition {
     Set(AcquireSet),
     /// One lock, with a minimum hold in milliseconds.
     WithHold(Acquire, u64),
+    /// One of the others, with the claims of its session that are not released while it waits.
+    Holding(Box<Self>, BTreeSet<ClaimId>),
 }
 
 /// The state of a claim that has not ended.
@@ -97,6 +99,7 @@ impl Acquisition {
         match self {
             Self::Claim(acquire) | Self::WithHold(acquire, _) => acquire.claim.clone(),
             Self::Set(acquire) => ClaimRef::lock_set(acquire.namespace.clone(), acquire.claim.clone()),
+            Self::Holding(inner, _) => inner.claim(),
         }
     }
 
@@ -106,6 +109,17 @@ impl Acquisition {
         match self {
             Self::Claim(_) | Self::WithHold(..) => vec![claim.lock],
             Self::Set(set) => set.locks.keys().map(|name| claim.of_lock(name).lock).collect(),
+            Self::Holding(inner, _) => inner.locks(),
+        }
+    }
+
+    /// Returns the label of its claim.
+    pub fn label(&self) -> &str {
+        match self {
+            Self::Claim(Acquire { label, .. })
+            | Self::WithHold(Acquire { label, .. }, _)
+            | Self::Set(AcquireSet { label, .. }) => label,
+            Self::Holding(inner, _) => inner.label(),
         }
     }
 
@@ -116,14 +130,20 @@ impl Acquisition {
                 Command::Lock(LockCommand::Acquire { acquire: acquire.clone(), min_hold_ms: *min_hold_ms })
             }
             Self::Set(acquire) => Command::AcquireSet(acquire.clone()),
+            Self::Holding(inner, claims) => {
+                Command::Holding { claims: claims.clone(), command: Box::new(inner.command()) }
+            }
         }
     }
 
     /// Returns how long the request waits, and whether the claim stays queued after that.
-    const fn wait(&self) -> (Duration, bool) {
-        let (Self::Claim(Acquire { if_held, .. })
-        | Self::WithHold(Acquire { if_held, .. }, _)
-        | Self::Set(AcquireSet { if_held, .. })) = self;
+    fn wait(&self) -> (Duration, bool) {
+        let if_held = match self {
+            Self::Claim(Acquire { if_held, .. })
+            | Self::WithHold(Acquire { if_held, .. }, _)
+            | Self::Set(AcquireSet { if_held, .. }) => if_held,
+            Self::Holding(inner, _) => return inner.wait(),
+        };
         match if_held {
             IfHeld::Refuse => (Duration::ZERO, false),
             IfHeld::Queue { wait_ms, keep_waiting } => (Duration::from_millis(*wait_ms), *keep_waiting),
@@ -132,9 +152,12 @@ impl Acquisition {
 
     /// Shortens the time for which the leader keeps the claim queued without a request.
     fn limit_unattended_wait(&mut self) {
-        let (Self::Claim(Acquire { if_held, .. })
-        | Self::WithHold(Acquire { if_held, .. }, _)
-        | Self::Set(AcquireSet { if_held, .. })) = self;
+        let if_held = match self {
+            Self::Claim(Acquire { if_held, .. })
+            | Self::WithHold(Acquire { if_held, .. }, _)
+            | Self::Set(AcquireSet { if_held, .. }) => if_held,
+            Self::Holding(inner, _) => return inner.limit_unattended_wait(),
+        };
         if let IfHeld::Queue { wait_ms, .. } = if_held {
             *wait_ms = UNATTENDED_MS_MAX.min(*wait_ms);
         }
@@ -145,7 +168,7 @@ impl Acquisition {
         match self {
             Self::Claim(Acquire { owner: ClaimOwner::OwnSession { ttl_ms }, .. })
             | Self::WithHold(Acquire { owner: ClaimOwner::OwnSession { ttl_ms }, .. }, _) => Some(*ttl_ms),
-            Self::Claim(_) | Self::WithHold(..) | Self::Set(_) => None,
+            Self::Claim(_) | Self::WithHold(..) | Self::Set(_) | Self::Holding(..) => None,
         }
     }
 }
@@ -192,6 +215,14 @@ fn ended(reason: EndReason, token: Option<FencingToken>) -> ServiceError {
 }
 
 impl Service {
+    /// Adds the claims that a wait in an existing session keeps. Below the level for that, it keeps all of them.
+    pub fn while_holding(&self, acquisition: Acquisition, claims: Option<BTreeSet<ClaimId>>) -> Acquisition {
+        match claims.filter(|_| self.raft.cluster_level() >= Level::SUSPENSION) {
+            Some(claims) => Acquisition::Holding(Box::new(acquisition), claims),
+            None => acquisition,
+        }
+    }
+
     /// Acquires locks, or returns what became of an earlier request with the same claim id. Waits as long as the acquisition
     /// asks for. The result is [`Acquired::Queued`] only if it also asks to keep waiting.
     pub async fn acquire(&self, caller: &Caller, acquisition: Acquisition) -> Result<Revised<Acquired>> {

@@ -3,11 +3,16 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use holdfast_api::ErrorCode;
+use holdfast_api::client::{LockGuard, Session};
+use holdfast_tests::harness::{Cluster, NodeOptions};
 use reqwest::Method;
-use serde_json::json;
+use serde_json::{Value, json};
 
-use super::case::during;
-use super::{Action, CLAIMS, LONG_MS, TTL_MS, for_each, for_each_client, paths};
+use super::case::{ContractCase, during};
+use super::{
+    Action, CLAIMS, CLIENTS, LONG_MS, TTL_MS, TappedRequest, for_each, for_each_at, for_each_client, paths,
+};
 use crate::clients::journal::check_no_overlap;
 
 #[tokio::test]
@@ -60,8 +65,9 @@ async fn c13_an_acquire_is_not_sent_behind_a_wait_of_its_session() -> Result<()>
 
 #[tokio::test]
 #[ignore = "needs an outside program: make test-ecosystem"]
-async fn c13_a_cycle_through_the_lock_of_another_user_is_waited_out() -> Result<()> {
-    for_each_client(async |case| {
+async fn c13_below_level_6_a_cycle_through_the_lock_of_another_user_is_waited_out() -> Result<()> {
+    let cluster = Cluster::start_with(1, &NodeOptions::default().with_level_max(5)).await?;
+    for_each_at(cluster.nodes()[0].addresses().api, &CLIENTS, async |case| {
         // The rival holds the client's lock, and waits for that of the worker.
         let of_worker = case.below("worker");
         let rivals_session = case.admin.session(Duration::from_millis(LONG_MS)).start().await?;
@@ -82,6 +88,129 @@ async fn c13_a_cycle_through_the_lock_of_another_user_is_waited_out() -> Result<
         let (granted, ()) =
             during(case.call("lock", json!({ "session": "s", "wait_ms": LONG_MS })), end_cycle).await?;
         case.expect_grant(&granted).await
+    })
+    .await
+}
+
+#[tokio::test]
+#[ignore = "needs an outside program: make test-ecosystem"]
+async fn c13_a_wait_does_not_keep_the_lock_of_another_user() -> Result<()> {
+    for_each_client(async |case| {
+        let of_worker = case.below("worker");
+        let rivals_session = case.admin.session(Duration::from_millis(LONG_MS)).start().await?;
+        let rival = Box::pin(case.rival().session(&rivals_session).acquire()).await?;
+        case.session(LONG_MS, 0).await?;
+        let work =
+            json!({ "worker": "w", "lock": of_worker, "session": "s", "rounds": 1, "work_ms": LONG_MS });
+        case.call("work", work).await?;
+        case.driver.event("w", "step").await?;
+
+        // The sessions then wait for each other, but the worker does not wait.
+        let close_cycle = async {
+            case.wait_for_queue(1).await?;
+            let claim = format!("locks/{}/claims/rival", of_worker.replace('/', "%2F"));
+            let wait = json!({ "session": rivals_session.id(), "wait_ms": 1, "keep_waiting": true });
+            case.api(Method::PUT, &claim, wait).await?;
+            Ok(rival.release().await?)
+        };
+        let (granted, ()) =
+            during(case.call("lock", json!({ "session": "s", "wait_ms": LONG_MS })), close_cycle).await?;
+        case.expect_grant(&granted).await
+    })
+    .await
+}
+
+#[tokio::test]
+#[ignore = "needs an outside program: make test-ecosystem"]
+async fn c13_the_first_waiter_names_the_locks_of_those_behind_it() -> Result<()> {
+    for_each_client(async |case| {
+        let (rivals_session, rival) = queue_two_workers(case).await?;
+        let close_cycle = async {
+            let names_one =
+                |it: &TappedRequest| it.body()["holding"].as_array().is_some_and(|ids| ids.len() == 1);
+            case.tap
+                .wait_for("a call that names the outer lock", 1, CLAIMS, |it| {
+                    names_one(it) && it.has_succeeded()
+                })
+                .await?;
+            let response = wait_for_outer(case, &rivals_session).await?;
+            ensure!(response["code"] == "would-deadlock", "{response}");
+            Ok(rival.release().await?)
+        };
+        during(case.call("nest", nest_behind_workers(case)), close_cycle).await.map(drop)
+    })
+    .await
+}
+
+#[tokio::test]
+#[ignore = "needs an outside program: make test-ecosystem"]
+async fn c13_a_wait_behind_other_users_is_refused_if_it_closes_a_cycle() -> Result<()> {
+    for_each_client(async |case| {
+        let (rivals_session, rival) = queue_two_workers(case).await?;
+        let queued = case.wait_for_queue(1).await?;
+        case.tap.on("PUT outer", Action::HoldResponse);
+        let wait_first = async {
+            case.tap
+                .wait_for("the grant of the outer lock", 1, "PUT outer", |it| it.status.is_some())
+                .await?;
+            let response = wait_for_outer(case, &rivals_session).await?;
+            ensure!(response["state"] == "queued", "{response}");
+            case.tap.clear();
+            Ok(())
+        };
+        during(case.expect_error("nest", nest_behind_workers(case), "would-deadlock"), wait_first).await?;
+        ensure!(
+            case.wait_for_queue(1).await?[0].claim == queued[0].claim,
+            "the first worker has lost its place"
+        );
+        rival.release().await?;
+        case.driver.event("a", "end").await?;
+        case.driver.event("b", "end").await.map(drop)
+    })
+    .await
+}
+
+/// Lets two workers of the session `s` wait for the client's lock, and returns the session and the guard of its holder.
+async fn queue_two_workers(case: &ContractCase) -> Result<(Session, LockGuard)> {
+    let rivals_session = case.admin.session(Duration::from_millis(LONG_MS)).start().await?;
+    let rival = Box::pin(case.rival().session(&rivals_session).acquire()).await?;
+    case.session(LONG_MS, 0).await?;
+    for worker in ["a", "b"] {
+        case.call("work", json!({ "worker": worker, "session": "s", "rounds": 1, "wait_ms": LONG_MS }))
+            .await?;
+    }
+    case.tap.wait_success(CLAIMS).await?;
+    Ok((rivals_session, rival))
+}
+
+fn nest_behind_workers(case: &ContractCase) -> Value {
+    json!({ "lock": case.below("outer"), "inner": case.name, "session": "s", "wait_ms": LONG_MS })
+}
+
+/// Queues a session for the outer lock of [`nest_behind_workers`], and returns the response.
+async fn wait_for_outer(case: &ContractCase, session: &Session) -> Result<Value> {
+    let claim = format!("locks/{}%2Fouter/claims/rival", case.name);
+    let wait = json!({ "session": session.id(), "wait_ms": 1, "keep_waiting": true });
+    Ok(case.request(Method::PUT, &claim, &wait).await?.json().await?)
+}
+
+#[tokio::test]
+#[ignore = "needs an outside program: make test-ecosystem"]
+async fn c13_a_session_stops_naming_its_claims_to_an_earlier_release() -> Result<()> {
+    for_each_client(async |case| {
+        let rejection = Action::problem_with(ErrorCode::InvalidField, &[], |problem| {
+            problem["pointer"] = json!("/holding")
+        });
+        case.tap.on("PUT \"holding\"", rejection);
+        case.session(LONG_MS, 0).await?;
+        for lock in ["first", "second"] {
+            let claim =
+                json!({ "lock": case.below(lock), "session": "s", "wait_ms": LONG_MS, "min_hold_ms": 1 });
+            case.call("lock", claim).await?;
+        }
+        ensure!(case.tap.count("PUT first \"holding\"") > 0 && case.tap.count("PUT second \"holding\"") == 0);
+        ensure!(case.tap.count("POST /hold") == 0, "it has also given up min_hold_ms");
+        Ok(())
     })
     .await
 }
