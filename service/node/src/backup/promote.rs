@@ -42,8 +42,10 @@ fn begin<'a>(request: &'a RestoreRequest<'a>, manifest: &Manifest) -> Result<New
     if manifest.standby.is_none() {
         return Err(RestoreError::NoStandby);
     }
+    // The directory and the key are checked first, because no lease is renewed once the primary is retired.
+    let new = NewCluster::begin(request, manifest.encrypted_at_rest)?;
     if request.kind == RestoreKind::Switchover && !manifest.retired {
         return Err(RestoreError::NotRetired { cluster_id: manifest.cluster_id.clone() });
     }
-    NewCluster::begin(request, manifest.encrypted_at_rest)
+    Ok(new)
 }

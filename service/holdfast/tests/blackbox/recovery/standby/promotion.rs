@@ -94,6 +94,19 @@ async fn a_lock_an_etcd_lease_and_a_watch_survive_a_planned_switch_there_and_bac
 }
 
 #[tokio::test]
+async fn a_promotion_names_its_own_mistake_before_it_asks_for_a_retirement() -> Result<()> {
+    let primary = Cluster::start(1).await?;
+    let standby = start(&primary.endpoints(), &[]).await?;
+    wait_caught_up(&client(&standby)?).await?;
+    let url = standby.nodes()[0].api_url();
+    let taken = standby.nodes()[0].data_dir().display().to_string();
+    let error =
+        refusal(&Shell::without_endpoint()?, 4, &["standby", "promote", &url, "--data-dir", &taken]).await?;
+    ensure!(error.contains("use an empty directory") && !error.contains("cluster retire"), "{error}");
+    Ok(())
+}
+
+#[tokio::test]
 async fn a_forced_promotion_waits_out_the_leases_and_the_old_primary_shows_what_was_lost() -> Result<()> {
     let primary = Cluster::start(1).await?;
     let old = client(&primary)?;
