@@ -15,7 +15,7 @@ use serde::Serialize;
 
 use crate::membership::ClusterClient;
 use crate::output::{self, Format};
-use crate::standby;
+use crate::{standby, survey};
 
 /// The output of `cluster health`.
 #[derive(Debug, Serialize)]
@@ -35,7 +35,8 @@ struct HealthOutput {
 pub(crate) async fn run(cluster: &ClusterClient, format: Format) -> Result<(), Fatal> {
     // A node reports the causes even without a quorum.
     let client = cluster.status_client();
-    let (found, reported) = tokio::join!(problems(cluster), client.cluster_health());
+    let (found, reported, rivals) =
+        tokio::join!(problems(cluster), client.cluster_health(), survey::rival_clusters(cluster));
     let reported = reported.ok().map(|reported| reported.value);
     // With a member among the endpoints, the question is about its cluster.
     let standby = reported.as_ref().filter(|_| found.is_err() && client.endpoints().count() == 1);
@@ -43,6 +44,11 @@ pub(crate) async fn run(cluster: &ClusterClient, format: Format) -> Result<(), F
     let found = standby.map_or(found, |(view, standby)| standby_problems(view, standby));
     let (causes, warnings) = reported.as_ref().map(describe).unwrap_or_default();
     let (status, mut problems, outcome) = match found {
+        _ if rivals.is_some() => {
+            let reason = "the endpoints lead to several active clusters, which can grant the same locks\n  \
+                          next:  stop or retire all but one, or correct --endpoint";
+            ("degraded", Vec::from_iter(rivals), Err(Fatal::new(ExitReason::Refused, reason)))
+        }
         Ok(problems) if problems.is_empty() && causes.is_empty() => ("healthy", problems, Ok(())),
         Ok(problems) => {
             let reason = match standby {

@@ -24,6 +24,7 @@ pub mod run;
 pub mod session;
 pub mod signal;
 pub mod standby;
+pub mod survey;
 pub mod target;
 mod warnings;
 pub mod zookeeper;

@@ -1,12 +1,12 @@
 //! Reads the data of a stopped node without starting Raft, so that a new cluster can begin with it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use holdfast_core::Revision;
-use holdfast_core::domain::Proposal;
+use holdfast_core::domain::{Change, Command, Proposal, SessionSpec};
+use holdfast_core::{Member, Revision};
 use holdfast_storage::data_dir::DataDir;
 use holdfast_storage::state_db::StateDb;
 use holdfast_storage::sticky_error::StorageError;
@@ -16,8 +16,8 @@ use crate::replication::log_store::LogStore;
 use crate::start::{OpenedStores, open};
 use crate::state_machine::{applied_row, leader_of, load_machine};
 use crate::tables::{self, LiveReader, RAFT_ROWS};
-use crate::types::{LogId, Payload};
-use crate::{EntryId, StartError};
+use crate::types::{Entry, LogId, Payload};
+use crate::{EntryId, OldLeases, StartError, old_leases};
 
 /// The rows that are copied with one write.
 const COPY_BYTES: usize = 1 << 20;
@@ -58,31 +58,72 @@ impl StoppedNode {
     pub fn copy_to(&self, target: &StateDb) -> io::Result<()> {
         self.copy_rows(target)?;
         let mut machine = load_machine(target)?;
+        // Each is written by itself, because one entry can change far more than its size.
+        self.visit_unapplied(|entry| {
+            let reader = LiveReader::new(target);
+            let mut batch = machine.batch(&reader);
+            match entry.payload {
+                Payload::Blank => {}
+                Payload::Membership(membership) => {
+                    let members: BTreeSet<_> = membership.nodes().map(|(node, _)| *node).collect();
+                    batch.note_membership(&members).map_err(io::Error::other)?;
+                }
+                Payload::Normal(proposal) => {
+                    let proposal = Proposal::decode(&proposal.0).map_err(io::Error::other)?;
+                    drop(batch.apply(leader_of(&entry.log_id), &proposal).map_err(io::Error::other)?);
+                }
+            }
+            Ok(target.write(tables::rows(batch.finish()))?)
+        })
+    }
+
+    /// Returns the voters of its newest membership. During a change, those are the old and the new ones.
+    pub fn voters(&self) -> io::Result<Vec<Member>> {
+        let mut newest = applied_row(|key| self.state.get(key))?.last_membership.membership().clone();
+        self.visit_unapplied(|entry| {
+            if let Payload::Membership(membership) = entry.payload {
+                newest = membership;
+            }
+            Ok(())
+        })?;
+        Ok(newest.voter_ids().filter_map(|voter| newest.get_node(&voter).cloned()).collect())
+    }
+
+    /// Returns the leases of its state, and of the sessions that only its log has. It changes neither.
+    pub fn leases(&self) -> io::Result<OldLeases> {
+        let mut machine = load_machine(&self.state)?;
+        let reader = LiveReader::new(&self.state);
+        let mut batch = machine.batch(&reader);
+        let mut created = BTreeMap::new();
+        self.visit_unapplied(|entry| {
+            let Payload::Normal(proposal) = entry.payload else { return Ok(()) };
+            let proposal = Proposal::decode(&proposal.0).map_err(io::Error::other)?;
+            for event in batch.apply(leader_of(&entry.log_id), &proposal).map_err(io::Error::other)?.events {
+                if let Change::SessionCreated { id, ttl_ms, .. } = event.change {
+                    created.insert(id, spec_of(proposal.command.inner(), ttl_ms));
+                } else if let Change::SessionEnded { id, .. } = event.change {
+                    created.remove(&id);
+                }
+            }
+            Ok(())
+        })?;
+        let longest = created.into_iter().max_by_key(|(_, spec)| spec.exclusion_ms());
+        Ok(old_leases(&self.state)?.with(OldLeases { longest, quiet_ms: 0 }))
+    }
+
+    /// Visits the entries of its log that its state lacks.
+    fn visit_unapplied(&self, mut visit: impl FnMut(Entry) -> io::Result<()>) -> io::Result<()> {
         let mut next = self.applied.map_or(0, |id| id.index + 1);
         loop {
             let entries = self.log.read(next, u64::MAX)?;
             if entries.is_empty() {
                 return Ok(());
             }
-            // Each is written by itself, because one entry can change far more than its size.
             for entry in entries {
                 if entry.log_id.index != next || Some(entry.log_id) <= self.applied {
                     return Err(io::Error::other(format!("log entry {next} does not follow the state")));
                 }
-                let reader = LiveReader::new(target);
-                let mut batch = machine.batch(&reader);
-                match entry.payload {
-                    Payload::Blank => {}
-                    Payload::Membership(membership) => {
-                        let members: BTreeSet<_> = membership.nodes().map(|(node, _)| *node).collect();
-                        batch.note_membership(&members).map_err(io::Error::other)?;
-                    }
-                    Payload::Normal(proposal) => {
-                        let proposal = Proposal::decode(&proposal.0).map_err(io::Error::other)?;
-                        drop(batch.apply(leader_of(&entry.log_id), &proposal).map_err(io::Error::other)?);
-                    }
-                }
-                target.write(tables::rows(batch.finish()))?;
+                visit(entry)?;
                 next += 1;
             }
         }
@@ -104,4 +145,9 @@ impl StoppedNode {
         self.state.read(|view| view.sweep(&[RAFT_ROWS], visit))?;
         written.and_then(|()| target.write(rows))
     }
+}
+
+/// Returns the parameters of a session that a command has created.
+fn spec_of(command: &Command, ttl_ms: u64) -> SessionSpec {
+    if let Command::CreateSession { spec, .. } = command { spec.clone() } else { OldLeases::spec(ttl_ms) }
 }

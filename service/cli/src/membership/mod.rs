@@ -10,8 +10,8 @@ use holdfast_api::ErrorCode;
 use holdfast_api::access::ClusterStatus;
 use holdfast_api::client::{Client, ClientBuilder, ClientError};
 use holdfast_api::cluster::{
-    AddMemberRequest, ClusterView, JoinRole, MemberRole, MemberView, MembershipView, NodeId, NodeView, Phase,
-    PromoteRequest, SnapshotProgress,
+    AddMemberRequest, ClusterHealth, ClusterView, JoinRole, MemberRole, MemberView, MembershipView, NodeId,
+    NodeView, Phase, PromoteRequest, SnapshotProgress,
 };
 use holdfast_runtime::exit::{ExitReason, Fatal};
 
@@ -103,23 +103,33 @@ impl ClusterClient {
     /// Returns the endpoints that lead to members of one cluster, because applications list those of both regions. If none is known
     /// to, these are the ones that do not respond, or else all.
     pub(crate) async fn of_cluster(&self, cluster_id: &str) -> Result<Self, Fatal> {
+        let is_member = |health: &ClusterHealth| {
+            health.standby.is_none() && health.status.cluster.cluster_id.as_deref() == Some(cluster_id)
+        };
+        let found = self.health_of_each().await;
+        let those = |wanted: Option<bool>| {
+            let matching = found.iter().filter(|(_, health)| health.as_ref().map(is_member) == wanted);
+            Vec::from_iter(matching.map(|(url, _)| *url))
+        };
+        let Some(urls) = [those(Some(true)), those(None)].into_iter().find(|urls| !urls.is_empty()) else {
+            return Ok(Self::new(self.endpoints.clone()));
+        };
+        self.endpoints.only(&urls).map(Self::new)
+    }
+
+    /// Returns the status at each endpoint, or `None` for one that does not report it. A single endpoint is not asked, because
+    /// there is nothing to compare.
+    pub(crate) async fn health_of_each(&self) -> Vec<(&str, Option<ClusterHealth>)> {
         let urls = Vec::from_iter(self.client().endpoints());
         if urls.len() == 1 {
-            return Ok(Self::new(self.endpoints.clone()));
+            return Vec::new();
         }
-        let is_member = async |url: &str| {
+        let health_at = async |url: &str| {
             let node = self.endpoints.at_node(url).ok()?.client().with_deadline(LEADER_DEADLINE);
-            let health = node.cluster_health().await.ok()?.value;
-            Some(health.standby.is_none() && health.status.cluster.cluster_id.as_deref() == Some(cluster_id))
+            Some(node.cluster_health().await.ok()?.value)
         };
-        let found = futures_util::future::join_all(urls.iter().map(|url| is_member(url))).await;
-        let those = |wanted: Option<bool>| {
-            Vec::from_iter(
-                urls.iter().zip(&found).filter(|(_, found)| **found == wanted).map(|(url, _)| *url),
-            )
-        };
-        let chosen = [those(Some(true)), those(None)].into_iter().find(|urls| !urls.is_empty());
-        self.endpoints.only(chosen.as_ref().unwrap_or(&urls)).map(Self::new)
+        let found = futures_util::future::join_all(urls.iter().map(|url| health_at(url))).await;
+        urls.into_iter().zip(found).collect()
     }
 
     /// Wraps existing endpoints.

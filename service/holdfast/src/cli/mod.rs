@@ -162,7 +162,8 @@ enum Command {
     Restore(RestoreArgs),
     /// Make a new cluster from a surviving member of one that has lost its quorum for good
     ///
-    /// Works offline. Stop all members first. Without --cluster-id, it reports how new the data is.
+    /// Stop all members first: it refuses while a majority of the voters responds.
+    /// Without --cluster-id, it reports how new the data is.
     /// Run it with that flag on the member with the newest data, and with --set-aside on each of
     /// the others. The old data is kept in PATH.before-restore-N.
     ///

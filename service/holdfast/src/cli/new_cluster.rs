@@ -31,7 +31,7 @@ pub(super) struct NewClusterArgs {
     pub(super) data_dir: PathBuf,
     /// Time for which the new cluster grants no session or lock, so that the leases of the old one
     /// run out: a time such as 2m, or auto for the longest TTL plus lock delay among the copied
-    /// sessions, and at least 30s. Unless it is 0s, the new cluster has at least level 5
+    /// and the replaced sessions, and at least 30s. Unless it is 0s, the new cluster has at least level 5
     #[arg(long, env = "HOLDFAST_QUIET_PERIOD", value_name = "TIME", value_parser = quiet_period)]
     pub(super) quiet_period: Option<QuietPeriod>,
     /// Lower bound for new revisions and fencing tokens. They are normally derived from the
@@ -176,7 +176,7 @@ impl NewClusterArgs {
     }
 }
 
-fn describe_quiet(Quiet { period_ms, longest, .. }: &Quiet) -> Vec<String> {
+fn describe_quiet(Quiet { period_ms, longest, misses_replaced, .. }: &Quiet) -> Vec<String> {
     if *period_ms == 0 {
         return Vec::new();
     }
@@ -190,8 +190,11 @@ fn describe_quiet(Quiet { period_ms, longest, .. }: &Quiet) -> Vec<String> {
             "          the longest lease, with its lock delay, is {lease}: session {id}{name}"
         ));
     }
+    if *misses_replaced {
+        lines.push("          the replaced data is unreadable, so its sessions are unknown".to_owned());
+    }
     lines.push(
-        "          a longer session that began after the copy is not covered; see --quiet-period".to_owned(),
+        "          a longer session that this data lacks is not covered; see --quiet-period".to_owned(),
     );
     lines
 }

@@ -3,7 +3,9 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use holdfast_api::terminal::printable;
 use holdfast_cli::output;
+use holdfast_cli::survey::running_members;
 use holdfast_core::domain::RestoreKind;
 use holdfast_node::backup::{QuietPeriod, RestoreRequest, Survivor, earlier_rebuild};
 use holdfast_node::data_refused;
@@ -12,6 +14,7 @@ use holdfast_storage::data_dir::{self, NodeIdentity, Occupant};
 
 use crate::cli::backup::source::SourceArgs;
 use crate::cli::new_cluster::NewClusterArgs;
+use crate::cli::no_runtime;
 use crate::cli::restore::{exit_reason, restore_file};
 
 /// The flags of `holdfast recover`.
@@ -37,6 +40,10 @@ pub(super) struct RecoverArgs {
     /// whether its primary is still retired, so the caller must have just seen that.
     #[arg(long, hide = true, requires = "cluster_id", group = "mode")]
     switchover: bool,
+    /// Recover although a majority of the old voters still responds. Two clusters can then grant
+    /// the same locks
+    #[arg(long, requires = "cluster_id")]
+    force: bool,
     #[command(flatten)]
     source: SourceArgs,
 }
@@ -57,6 +64,12 @@ pub(super) fn run(args: &RecoverArgs) -> Result<(), Fatal> {
         args.cluster.request(RestoreKind::Recovery, QuietPeriod::Automatic)?
     };
     if let Some(file) = &args.from_backup {
+        // A backup often replaces data that is damaged, which then names no members to ask.
+        if let Some(Occupant::Node(node)) = &occupant
+            && let Ok(survivor) = Survivor::open(&request, node)
+        {
+            check_no_quorum(args, &survivor)?;
+        }
         // The result of an earlier attempt must not be set aside, and `restore` recognizes it.
         let replace = matches!(occupant, Some(Occupant::Node(_) | Occupant::Unusable(_)));
         let request = RestoreRequest { replace, ..request };
@@ -73,6 +86,29 @@ fn check_cluster(dir: &Path, node: &NodeIdentity, expected: &str) -> Result<(), 
         )),
         Some(_) | None => Ok(()),
     }
+}
+
+/// Refuses while the old cluster can still serve. A standby knows only the members of its primary, which its promotion
+/// retires.
+fn check_no_quorum(args: &RecoverArgs, survivor: &Survivor) -> Result<(), Fatal> {
+    let Some(cluster_id) = args.cluster_id.as_deref().filter(|_| !args.force && !survivor.is_standby) else {
+        return Ok(());
+    };
+    // A recovery from this log reports its damage.
+    let voters = survivor.voter_addresses().unwrap_or_default();
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let running = runtime.map_err(|error| no_runtime(&error))?.block_on(running_members(&voters, cluster_id));
+    if running.len() <= voters.len() / 2 {
+        return Ok(());
+    }
+    let reason = format!(
+        "cluster {cluster_id} still runs: {} of its {} voters respond, at {}; nothing was changed\n  \
+         next:  to replace only this member, remove it from that cluster; else stop all members first, or use --force",
+        running.len(),
+        voters.len(),
+        printable(&running.join(", ")),
+    );
+    Err(Fatal::new(ExitReason::Conflict, reason))
 }
 
 fn set_aside(dir: &Path, occupant: Option<&Occupant>) -> Result<(), Fatal> {
@@ -110,6 +146,7 @@ fn rebuild(
         }
     };
     let survivor = Survivor::open(request, &node)?;
+    check_no_quorum(args, &survivor)?;
     let cluster_id = node.cluster_id.as_deref().unwrap_or_default();
     // A closed standard output must not make a recovery that was not done look successful.
     output::bytes(describe(&node, &survivor).as_bytes())

@@ -147,7 +147,12 @@ fn describe_source(restored: &Restoration, request: &RestoreRequest<'_>) -> Stri
 pub(super) fn describe_etcd(etcd: &EtcdSummary) -> String {
     let EtcdSummary { keys, leases, orphans, users, roles, .. } = etcd;
     let mut text = format!("keys      {keys}, without their earlier versions\n");
-    text.push_str(&format!("leases    {leases}, whose TTLs start again with the node\n"));
+    let fate = if etcd.have_leases_ended {
+        "which have ended with their keys"
+    } else {
+        "whose TTLs start again with the node"
+    };
+    text.push_str(&format!("leases    {leases}, {fate}\n"));
     if *orphans > 0 {
         text.push_str(&format!(
             "orphans   {orphans} of the keys had a lease that is gone, and never expire\n"

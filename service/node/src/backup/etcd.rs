@@ -9,7 +9,7 @@ use holdfast_core::limits::{ANY_KEY_BYTES_MAX, LEASE_KEYS_MAX};
 use holdfast_core::{ConfigKey, NamespaceName, Revision, SessionId};
 use holdfast_etcd_wire::KeyValue;
 use holdfast_etcd_wire::snapshot::{self, Snapshot};
-use holdfast_raft::EtcdImport;
+use holdfast_raft::{EtcdImport, OldLeases};
 
 use crate::config::etcd::{WRITE_BYTES, WRITE_BYTES_DEFAULT};
 
@@ -26,6 +26,8 @@ pub struct EtcdSummary {
     pub revision: u64,
     pub keys: u64,
     pub leases: usize,
+    /// Whether the leases have ended, together with their keys.
+    pub have_leases_ended: bool,
     /// The keys whose lease is not in the snapshot. They never expire, as in etcd.
     pub orphans: u64,
     pub users: Vec<String>,
@@ -71,17 +73,33 @@ pub(super) fn detect(file: impl Read) -> io::Result<(bool, impl Read)> {
     Ok((snapshot::has_magic(&start), file))
 }
 
-/// Loads a snapshot. `begin` receives the TTL in milliseconds of each lease.
+/// Loads a snapshot. `begin` receives the TTL in milliseconds of each lease that goes on. With `ends_leases`, none does, and
+/// their keys are left out. Also returns the leases that have ended.
 pub(super) fn import<'s>(
     snapshot: Snapshot,
+    ends_leases: bool,
     begin: impl FnOnce(&BTreeMap<i64, u64>) -> io::Result<EtcdImport<'s>>,
-) -> io::Result<EtcdSummary> {
+) -> io::Result<(EtcdSummary, OldLeases)> {
     let leases = leases_of(&snapshot)?;
-    let mut import = begin(&leases)?;
-    let summary = read_keys(&snapshot, &leases, |item| import.add(item))?;
+    let none = BTreeMap::new();
+    let (kept, ended) = if ends_leases { (&none, &leases) } else { (&leases, &none) };
+    let mut import = begin(kept)?;
+    let mut left_out = 0;
+    let mut summary = read_keys(&snapshot, &leases, |item| {
+        if ends_leases && item.session.is_some() {
+            left_out += 1;
+            return Ok(());
+        }
+        import.add(item)
+    })?;
+    summary.keys -= left_out;
+    summary.have_leases_ended = ends_leases;
     // Sorting needs the disk space of this copy.
     drop(snapshot);
-    import.finish().map(|()| summary)
+    import.finish()?;
+    let longest = ended.iter().max_by_key(|(_, ttl_ms)| **ttl_ms);
+    let longest = longest.map(|(id, ttl_ms)| (SessionId::lease(*id), OldLeases::spec(*ttl_ms)));
+    Ok((summary, OldLeases { longest, quiet_ms: 0 }))
 }
 
 pub(super) fn leases_of(snapshot: &Snapshot) -> io::Result<BTreeMap<i64, u64>> {

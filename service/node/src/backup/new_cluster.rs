@@ -18,6 +18,7 @@ use holdfast_storage::sticky_error::StorageError;
 use jiff::Timestamp;
 
 use crate::backup::etcd::EtcdSummary;
+use crate::backup::quiet::ReplacedLeases;
 use crate::backup::{BackupItem, BackupSummary, Manifest, Quiet, QuietPeriod, RestoreError};
 
 /// The start of 2025, in Unix milliseconds.
@@ -128,6 +129,7 @@ pub(super) struct NewCluster<'a> {
     directory: NewDirectory,
     identity: NodeIdentity,
     cluster_id: String,
+    pub(super) replaced_leases: ReplacedLeases,
 }
 
 impl<'a> NewCluster<'a> {
@@ -145,7 +147,7 @@ impl<'a> NewCluster<'a> {
         let state = request.encryption.open_state(&directory.state_dir())?;
         let cluster_id = format!("{:032x}", rand::random::<u128>());
         let identity = NodeIdentity::new_bootstrap_node(request.name.clone(), &cluster_id);
-        Ok(Self { request, state, directory, identity, cluster_id })
+        Ok(Self { request, state, directory, identity, cluster_id, replaced_leases: ReplacedLeases::None })
     }
 
     /// Stores the rows of a part of a backup.
@@ -191,14 +193,14 @@ impl<'a> NewCluster<'a> {
         leases: OldLeases,
         checksum: [u8; 32],
     ) -> Result<Restoration, RestoreError> {
-        let Self { request, state, directory, identity, cluster_id } = self;
+        let Self { request, state, directory, identity, cluster_id, replaced_leases } = self;
         let apply =
             |command| raft::apply_to_restored(&state, identity.node_id, command).map_err(RestoreError::Rows);
         if let Some(fingerprint) = request.encryption.key() {
             apply(Command::SetEncryptionKey { fingerprint })?;
         }
         let inherited_ms = leases.quiet_ms;
-        let quiet = request.quiet.resolve(leases);
+        let quiet = request.quiet.resolve(leases, replaced_leases);
         // Without a quiet period, the cluster stays at the level of the copy.
         if quiet.period_ms != inherited_ms && !seeded_bugs::active(SeededBug::QuietPeriodSkipped) {
             apply(Command::Operate(OperatingCommand::Quiet { period_ms: quiet.period_ms }))?;

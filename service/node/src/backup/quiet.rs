@@ -5,6 +5,9 @@ use std::time::Duration;
 use holdfast_core::SessionId;
 use holdfast_core::domain::SessionSpec;
 use holdfast_raft::OldLeases;
+use holdfast_storage::data_dir::Occupant;
+
+use crate::backup::{RestoreRequest, Survivor};
 
 /// The shortest automatic period. The copy may lack the sessions that began last, and this is twice their default TTL.
 const AUTOMATIC_MS_MIN: u64 = 30_000;
@@ -15,7 +18,7 @@ const AUTOMATIC_MS_MIN: u64 = 30_000;
 pub enum QuietPeriod {
     /// No new one. The cluster of the copy may have had the rest of its own.
     Unspecified,
-    /// As long as the longest lease in the copy.
+    /// As long as the longest lease in the copy, or in the data that it replaces.
     Automatic,
     For(Duration),
 }
@@ -26,13 +29,44 @@ pub enum QuietPeriod {
 pub struct Quiet {
     /// Its length from the first start; 0 without one.
     pub period_ms: u64,
-    /// The session of the copy with the longest TTL and lock delay.
+    /// The known session with the longest TTL and lock delay.
     pub longest: Option<(SessionId, SessionSpec)>,
+    /// Whether an automatic period lacks the sessions of the replaced data, because that is unreadable.
+    pub misses_replaced: bool,
+}
+
+/// The leases of the data that a restore replaces. They include those that began after the backup.
+#[derive(Debug, Default)]
+pub(super) enum ReplacedLeases {
+    /// There is no such data, or the quiet period does not depend on it.
+    #[default]
+    None,
+    Known(OldLeases),
+    Unreadable,
+}
+
+impl ReplacedLeases {
+    /// Reads them, before the restore locks the directory. Blocks.
+    pub(super) fn of(request: &RestoreRequest<'_>) -> Self {
+        if !request.replace || request.quiet != QuietPeriod::Automatic {
+            return Self::None;
+        }
+        match Occupant::of(request.data_dir) {
+            Ok(Some(Occupant::Node(node))) if node.cluster_id.is_some() => {
+                let leases = Survivor::open(request, &node).ok().and_then(|survivor| survivor.leases().ok());
+                leases.map_or(Self::Unreadable, Self::Known)
+            }
+            Ok(Some(Occupant::Unusable(_))) | Err(_) => Self::Unreadable,
+            Ok(Some(Occupant::Node(_) | Occupant::Restored(..)) | None) => Self::None,
+        }
+    }
 }
 
 impl QuietPeriod {
-    pub(super) fn resolve(self, leases: OldLeases) -> Quiet {
-        let OldLeases { longest, quiet_ms } = leases;
+    pub(super) fn resolve(self, leases: OldLeases, replaced: ReplacedLeases) -> Quiet {
+        let misses_replaced = matches!(replaced, ReplacedLeases::Unreadable);
+        let OldLeases { longest, quiet_ms } =
+            if let ReplacedLeases::Known(replaced) = replaced { leases.with(replaced) } else { leases };
         let period_ms = match self {
             Self::Unspecified => quiet_ms,
             Self::Automatic => {
@@ -41,6 +75,6 @@ impl QuietPeriod {
             }
             Self::For(period) => u64::try_from(period.as_millis()).unwrap_or(u64::MAX),
         };
-        Quiet { period_ms, longest }
+        Quiet { period_ms, longest, misses_replaced }
     }
 }

@@ -1,8 +1,9 @@
 //! Makes the data directory of a new cluster from that of a stopped member, whose cluster has lost its quorum for good.
 
+use std::io;
 use std::path::Path;
 
-use holdfast_raft::{EntryId, StoppedNode};
+use holdfast_raft::{EntryId, OldLeases, StoppedNode};
 use holdfast_runtime::exit::Fatal;
 use holdfast_storage::data_dir::{DataDir, ExpectedIdentity, NodeIdentity, Restored};
 use holdfast_storage::encryption::Keys;
@@ -17,6 +18,7 @@ use crate::node::{data_refused, start_failed};
 pub struct Survivor {
     node: StoppedNode,
     cluster_id: String,
+    pub is_standby: bool,
     /// On a standby, the time before which it has every acknowledged write.
     pub complete_as_of: Option<Timestamp>,
 }
@@ -36,7 +38,12 @@ impl Survivor {
         let opened = StoppedNode::open(&data).map_err(|error| start_failed(dir, &error, ADVICE))?;
         let unix_ms = data.standby_marker().unwrap_or_default().complete_as_of;
         let complete_as_of = unix_ms.and_then(|unix_ms| Timestamp::from_millisecond(unix_ms).ok());
-        Ok(Self { node: opened, complete_as_of, cluster_id: node.cluster_id.clone().unwrap_or_default() })
+        Ok(Self {
+            node: opened,
+            is_standby: data.is_standby(),
+            complete_as_of,
+            cluster_id: node.cluster_id.clone().unwrap_or_default(),
+        })
     }
 
     /// Returns the last entry of its log.
@@ -47,6 +54,16 @@ impl Survivor {
     /// Returns the revision that it is known to have. Its log can have later ones.
     pub const fn revision(&self) -> u64 {
         self.node.revision.as_u64()
+    }
+
+    /// Returns the API addresses of the voters that it knows. Blocks.
+    pub fn voter_addresses(&self) -> io::Result<Vec<String>> {
+        Ok(self.node.voters()?.into_iter().map(|voter| voter.api).collect())
+    }
+
+    /// Returns the leases that its cluster may have granted. Blocks.
+    pub(super) fn leases(&self) -> io::Result<OldLeases> {
+        self.node.leases()
     }
 
     /// Replaces its directory by that of a new cluster with all of its data. Blocks.

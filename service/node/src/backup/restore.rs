@@ -7,12 +7,13 @@ use std::io::{self, Read};
 use holdfast_core::Revision;
 use holdfast_core::domain::{KeyFingerprint, RestoreKind};
 use holdfast_etcd_wire::snapshot::{self, Snapshot};
-use holdfast_raft::{self as raft, OldLeases};
+use holdfast_raft as raft;
 use holdfast_storage::data_dir::{NodeIdentity, Occupant, Restored};
 use sha2::{Digest, Sha256};
 
 use crate::backup::compression::decompress;
 use crate::backup::new_cluster::NewCluster;
+use crate::backup::quiet::ReplacedLeases;
 use crate::backup::unpack::read;
 use crate::backup::{QuietPeriod, Restoration, RestoreError, RestoreRequest, etcd};
 
@@ -45,7 +46,8 @@ pub fn restore(
         }
     };
     let was_encrypted = backup.as_ref().is_some_and(|backup| backup.manifest.encrypted_at_rest);
-    let new = match NewCluster::begin(request, was_encrypted) {
+    let replaced_leases = ReplacedLeases::of(request);
+    let mut new = match NewCluster::begin(request, was_encrypted) {
         Err(RestoreError::Taken(Occupant::Restored(node, restored)))
             if request.is_met_by(checksum, &node, &restored) =>
         {
@@ -53,6 +55,7 @@ pub fn restore(
         }
         new => new?,
     };
+    new.replaced_leases = replaced_leases;
 
     let file = decompress(open()?)?;
     let copying = |bytes| progress(RestoreStage::Copying, bytes);
@@ -80,11 +83,11 @@ fn import_etcd(
     }
     let snapshot = Snapshot::open(copy)?;
     let lineage = new.lineage(Revision::new(snapshot.revision()?.unsigned_abs()), None)?;
-    let summary = etcd::import(snapshot, |leases| {
+    // The owner of a lease may have taken a lock after the snapshot, and would hold it for as long as it can renew that lease.
+    let ends_leases = request.kind == RestoreKind::Recovery;
+    let (summary, leases) = etcd::import(snapshot, ends_leases, |leases| {
         raft::EtcdImport::begin(&new.state, &lineage, &request.etcd_namespace, leases)
     })?;
-    // The leases of the snapshot go on, so only later ones must be waited for.
-    let leases = OldLeases { longest: None, quiet_ms: 0 };
     Ok(Restoration { etcd: Some(summary), ..new.finish(&lineage, leases, checksum)? })
 }
 

@@ -43,12 +43,27 @@ pub fn stored_policy(state: &StateDb) -> io::Result<Arc<Policy>> {
 }
 
 /// The leases that can outlive the cluster of a restored state.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct OldLeases {
     /// The session with the longest TTL and lock delay.
     pub longest: Option<(SessionId, SessionSpec)>,
     /// The rest of that cluster's own quiet period, in milliseconds.
     pub quiet_ms: u64,
+}
+
+impl OldLeases {
+    /// Returns the leases of both.
+    #[must_use]
+    pub fn with(self, other: Self) -> Self {
+        let longest =
+            other.longest.into_iter().chain(self.longest).max_by_key(|(_, spec)| spec.exclusion_ms());
+        Self { longest, quiet_ms: self.quiet_ms.max(other.quiet_ms) }
+    }
+
+    /// Returns the parameters of a session that has only a TTL.
+    pub const fn spec(ttl_ms: u64) -> SessionSpec {
+        SessionSpec { ttl_ms, name: String::new(), labels: BTreeMap::new(), lock_delay_ms: 0 }
+    }
 }
 
 /// Returns the leases of a state that no state machine is using.

@@ -3,10 +3,17 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
+use holdfast_api::ErrorCode;
 use holdfast_api::error::Applied;
-use holdfast_tests::harness::{Cluster, NodeOptions, Scratch, Shell};
+use holdfast_api::query::ReadQuery;
+use holdfast_etcd_wire::{
+    LeaseGrantRequest, LeaseId, LeaseResponse, PutRequest, PutResponse, SnapshotResponse,
+};
+use holdfast_tests::harness::{Cluster, GrpcClient, NodeOptions, Scratch, Shell};
 
-use super::{NAMESPACE, Successor, check_value, client, impatient, problem_of, put, refusal, run};
+use super::{
+    NAMESPACE, Successor, check_value, client, cluster_id, get, impatient, problem_of, put, refusal, run,
+};
 
 /// Backs up a cluster, and returns the file.
 async fn back_up(cluster: &Cluster, scratch: &Scratch) -> Result<String> {
@@ -91,5 +98,67 @@ async fn a_restore_without_the_flag_warns_and_keeps_its_behavior() -> Result<()>
     let client = client(&new)?;
     impatient(&client).lock(NAMESPACE, "job").acquire().await?;
     ensure!(client.cluster_level().await?.value.level == 1);
+    Ok(())
+}
+
+#[tokio::test]
+async fn the_automatic_period_covers_the_sessions_of_the_replaced_directory() -> Result<()> {
+    // After a kill, only the log has them.
+    for is_killed in [false, true] {
+        let mut old = Cluster::start(1).await?;
+        let scratch = Scratch::new()?;
+        let file = back_up(&old, &scratch).await?;
+        let session = client(&old)?.session(Duration::from_secs(600)).lock_delay(Duration::from_secs(20));
+        let _session = session.id("later").start().await?;
+        client(&old)?.session(Duration::from_secs(900)).start().await?.end().await?;
+        if is_killed {
+            old.node_mut(0).kill()?;
+        } else {
+            old.node_mut(0).stop().await?;
+        }
+        let dir = old.nodes()[0].data_dir().display().to_string();
+        let restore = ["restore", &file, "--data-dir", &dir, "--force", "--quiet-period", "auto"];
+        let text = run(&Shell::without_endpoint()?, &restore).await?;
+        ensure!(text.contains("in the first 10m20s after") && text.contains("session later"), "{text}");
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_recovery_from_an_etcd_snapshot_ends_its_leases_and_waits_for_them() -> Result<()> {
+    let options = NodeOptions::default().with_etcd();
+    let old = Cluster::start_with(1, &options).await?;
+    old.wait_etcd().await?;
+    let etcd = GrpcClient::plain(old.nodes()[0].etcd_address())?;
+    let grant = LeaseGrantRequest { ttl: 90, id: 0 };
+    let id = etcd.call::<_, LeaseResponse>("/etcdserverpb.Lease/LeaseGrant", grant).await?.id;
+    for (key, lease) in [("leased", id), ("kept", 0)] {
+        let put = PutRequest { key: key.into(), value: "yes".into(), lease, ..PutRequest::default() };
+        etcd.call::<_, PutResponse>("/etcdserverpb.KV/Put", put).await?;
+    }
+    let mut parts = etcd.stream::<_, SnapshotResponse>("/etcdserverpb.Maintenance/Snapshot", ()).await?;
+    let mut snapshot = Vec::new();
+    while let Ok(part) = parts.next().await {
+        snapshot.extend(part.blob);
+    }
+    let scratch = Scratch::new()?;
+    let file = scratch.path().join("snapshot.db").display().to_string();
+    std::fs::write(&file, snapshot)?;
+
+    let successor = Successor::new(options)?;
+    let old_id = cluster_id(&client(&old)?).await?;
+    let dir = successor.data_dir();
+    let recover = ["recover", "--data-dir", &dir, "--cluster-id", &old_id, "--from-backup", &file];
+    let text = run(&Shell::without_endpoint()?, &recover).await?;
+    ensure!(text.contains("in the first 1m30s after"), "{text}");
+    let new = successor.start().await?;
+    new.wait_etcd().await?;
+    check_value(&client(&new)?, "kept", "yes").await?;
+    let leased = get(&client(&new)?, "leased", &ReadQuery::default()).await;
+    ensure!(leased.is_err_and(|error| error.code() == Some(ErrorCode::KeyNotFound)));
+    let etcd = GrpcClient::plain(new.nodes()[0].etcd_address())?;
+    let mut renewals =
+        etcd.stream::<_, LeaseResponse>("/etcdserverpb.Lease/LeaseKeepAlive", LeaseId { id }).await?;
+    ensure!(renewals.next().await?.ttl <= 0, "the lease is still renewed");
     Ok(())
 }

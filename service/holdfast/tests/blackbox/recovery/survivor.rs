@@ -3,7 +3,7 @@
 use anyhow::{Result, ensure};
 use holdfast_api::client::Client;
 use holdfast_runtime::exit::ExitReason;
-use holdfast_tests::harness::{Cluster, Shell};
+use holdfast_tests::harness::{AccessMode, Cluster, Scratch, Shell};
 
 use super::{NAMESPACE, check_value, client, cluster_id, impatient, put, refusal, rejected, run};
 
@@ -56,4 +56,44 @@ async fn a_survivor_keeps_every_entry_of_its_log_and_the_old_members_cannot_serv
     let at_new = Shell::at(&[cluster.nodes()[survivor].api_url()])?;
     run(&at_new, &["cluster", "add", "--wait", &cluster.nodes()[behind].api_url()]).await?;
     check_value(&returned, "next", "value").await
+}
+
+#[tokio::test]
+async fn a_recovery_is_refused_while_a_majority_of_the_old_voters_runs() -> Result<()> {
+    let mut cluster = Cluster::start(3).await?;
+    let old_id = cluster_id(&client(&cluster)?).await?;
+    let scratch = Scratch::new()?;
+    let backup = scratch.path().join("backup").display().to_string();
+    run(&Shell::at(&cluster.endpoints())?, &["backup", &backup]).await?;
+    let stopped = (cluster.wait_leader().await? + 1) % 3;
+    cluster.node_mut(stopped).kill()?;
+    let dir = cluster.nodes()[stopped].data_dir().display().to_string();
+    let shell = Shell::without_endpoint()?;
+    let recover = ["recover", "--data-dir", &dir, "--cluster-id", &old_id];
+
+    for source in [&[][..], &["--from-backup", &backup]] {
+        let error = refusal(&shell, 4, &[&recover, source].concat()).await?;
+        ensure!(error.contains("2 of its 3 voters respond"), "{error}");
+    }
+    run(&shell, &[&recover[..], &["--force"]].concat()).await?;
+
+    cluster.node_mut(stopped).start()?;
+    put(&Client::new([cluster.nodes()[stopped].api_url()])?, "key", "new").await?;
+    let health = Shell::at(&cluster.endpoints())?.run(&["cluster", "health"])?;
+    let report = String::from_utf8(health.stdout)?;
+    ensure!(health.status.code() == Some(1) && report.contains("2 clusters are active"), "{report}");
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_recovery_sees_running_voters_without_a_credential_and_ignores_a_minority() -> Result<()> {
+    let mut cluster = Cluster::start_secure(3, AccessMode::Enforced).await?;
+    let old_id = cluster_id(&cluster.admin()?).await?;
+    cluster.node_mut(0).kill()?;
+    let dir = cluster.nodes()[0].data_dir().display().to_string();
+    let shell = Shell::without_endpoint()?;
+    let recover = ["recover", "--data-dir", &dir, "--cluster-id", &old_id];
+    ensure!(refusal(&shell, 4, &recover).await?.contains("still runs"));
+    cluster.node_mut(1).kill()?;
+    run(&shell, &recover).await.map(drop)
 }
