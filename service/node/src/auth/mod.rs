@@ -109,9 +109,15 @@ impl Authenticated {
         self.requester.subject().or(self.former_subject.as_ref())
     }
 
-    /// Returns whether its credential may have a subject in one attempt of a request, and be served without one in another.
-    pub const fn may_change_subject(&self) -> bool {
-        !self.requester.is_enforced && (self.requester.principal().is_some() || self.ignored.is_some())
+    /// Returns the digest of its token, if that may have a subject in one attempt of a request and be served without one in
+    /// another.
+    pub const fn token_that_may_change_subject(&self) -> Option<&[u8; 32]> {
+        let is_permissive =
+            !self.requester.is_enforced && (self.requester.principal().is_some() || self.ignored.is_some());
+        match &self.identity {
+            Identity::Bearer(digest) if is_permissive => Some(digest.bytes()),
+            Identity::Bearer(_) | Identity::Anonymous => None,
+        }
     }
 }
 

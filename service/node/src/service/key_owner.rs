@@ -1,7 +1,8 @@
 //! Decides whose idempotency key a request uses in mode `permissive`.
 //!
-//! Each subject has its own keys. But that mode also serves a credential that it cannot identify, so one attempt of a write can
-//! have a subject and the next none. The first attempt therefore registers the key that it uses, and the others find it there.
+//! Each subject has its own keys. But that mode also serves a token that it cannot identify, so one attempt of a write can have
+//! a subject and the next none. The first attempt therefore registers the key that it uses, and later ones with the same token
+//! find it there.
 
 use futures_util::future::BoxFuture;
 use holdfast_core::access::Requester;
@@ -21,7 +22,7 @@ const NO_OWNER: OwnedKey = [0; 32];
 /// Registers the key of an attempt unless an earlier one has, and returns the key that this attempt must use.
 #[derive(Serialize, Deserialize)]
 pub(super) struct RegisterKey {
-    /// Identifies the attempts of one write, whatever their subject.
+    /// Identifies the attempts of one write by their token, whatever its subject.
     scope: [u8; 32],
     key: Option<OwnedKey>,
 }
@@ -44,11 +45,8 @@ impl Operation for RegisterKey {
             Err(ServiceError::RejectedUnderKey(rejection)) if *rejection == Rejection::ReplayKeyReused => {}
             registered => return registered.map(|_| self.key),
         }
-        Ok(match leader.raft.read(|view| view.replay_fingerprint(&self.scope))? {
-            Some(NO_OWNER) => None,
-            // Two subjects never share a key.
-            first => self.key.or(first),
-        })
+        let first = leader.raft.read(|view| view.replay_fingerprint(&self.scope))?;
+        Ok(first.map_or(self.key, |first| (first != NO_OWNER).then_some(first)))
     }
 }
 

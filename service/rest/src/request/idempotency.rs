@@ -18,19 +18,18 @@ const SCOPE: &[u8] = b"anonymous";
 #[derive(Clone, Copy)]
 pub(crate) struct RegisteredKey(Option<[u8; 32]>);
 
-/// Registers the key of a request, if its caller's subject can change. That takes a commit.
+/// Registers the key of a request, if the subject of its token can change. That takes a commit.
 pub(crate) async fn register_key(
     service: &Service,
     caller: &Caller,
     request: &mut Request,
     route: &str,
 ) -> Result<(), ApiError> {
-    if !caller.authenticated().may_change_subject() || !openapi::replays(request.method(), route) {
-        return Ok(());
-    }
+    let token = caller.authenticated().token_that_may_change_subject();
+    let Some(token) = token.filter(|_| openapi::replays(request.method(), route)) else { return Ok(()) };
     let Some(key) = sent_key(request.headers())? else { return Ok(()) };
     let method = request.method().as_str().as_bytes();
-    let scope = digest(&[b"owner", method, request.uri().path().as_bytes(), key.as_bytes()]);
+    let scope = digest(&[b"owner", token, method, request.uri().path().as_bytes(), key.as_bytes()]);
     let registered = Box::pin(service.register_key(caller, scope, owned_key(caller, &key))).await?;
     request.extensions_mut().insert(RegisteredKey(registered));
     Ok(())

@@ -101,9 +101,12 @@ async fn in_permissive_mode_a_retry_finds_its_first_attempt_with_or_without_a_su
     cluster.put_record(&token_record("app", token)).await?;
     assert_eq!(write(1, token, "a").await?, before_creation);
 
-    let before_deletion = write(1, token, "b").await?;
     let of_other_subject = write(0, &cluster.create_token("other").await?, "b").await?;
-    assert!(of_other_subject.0 != before_deletion.0 && of_other_subject.1 != before_deletion.1);
+    let before_deletion = write(1, token, "b").await?;
+    let of_unknown_token = write(0, "a-token-that-never-existed", "b").await?;
+    for (one, other) in [(&of_other_subject, &before_deletion), (&of_unknown_token, &of_other_subject)] {
+        assert!(one.0 != other.0 && one.1 != other.1, "two callers share a key");
+    }
     cluster.admin()?.delete_record::<Token>("app").await?;
     for node in 0..2 {
         assert_eq!(write(node, token, "b").await?, before_deletion);
