@@ -68,7 +68,7 @@ func (w *want) owns(other *want) bool {
 	return other.held && (slices.Contains(w.cancelledBy, other) || w.goroutine.is(other.goroutine))
 }
 
-// holding returns the field "holding" of a wait, or nil if the server cannot take it. That names the locks of the
+// holding returns the field "holding" of a wait, or nil if it would be too long. That names the locks of the
 // caller, and those of the goroutines behind it. It also names the locks in its way: the server then does not queue
 // the wait, so that their holders can pass it.
 func (ws *wants) holding(w *want) []string {
@@ -107,7 +107,7 @@ func (ws *wants) holding(w *want) []string {
 			ids = append(ids, holder.id)
 		}
 	}
-	if len(ids) > holdingMax || w.session.lacksHolding.Load() {
+	if len(ids) > holdingMax {
 		return nil
 	}
 	return ids

@@ -19,6 +19,9 @@ type SessionOptions struct {
 	Name string
 	// LockDelay is how long a lock stays unavailable after the session loses it other than by a release.
 	LockDelay time.Duration
+	// Independent declares that each goroutine of the session keeps its own locks, and never waits for another while it
+	// holds one. The check for deadlocks then tells them apart.
+	Independent bool
 }
 
 // Session owns locks and ephemeral keys. It is renewed in the background every fifth of its TTL, until it
@@ -32,7 +35,7 @@ type Session struct {
 	ctx           context.Context // ends before the lease while the session is closing
 	claims        sync.Map        // the set of each *claim that has not ended
 	deleted       atomic.Bool     // by any of the calls that close it
-	lacksHolding  atomic.Bool     // whether a node has rejected the field "holding"
+	sendsHolding  atomic.Bool     // whether it is Independent, and no node has rejected the field "holding"
 }
 
 // NewSession creates a session. ctx limits only this call.
@@ -42,6 +45,7 @@ func (c *Client) NewSession(ctx context.Context, options SessionOptions) (*Sessi
 
 func (c *Client) newSession(ctx context.Context, options SessionOptions, startsLease bool) (*Session, error) {
 	s := &Session{transport: c.transport, id: randomID(), ttl: cmp.Or(options.TTL, 15*time.Second).Truncate(time.Millisecond)}
+	s.sendsHolding.Store(options.Independent)
 	fields := map[string]any{"ttl_ms": s.ttl.Milliseconds(), "lock_delay_ms": milliseconds(options.LockDelay)}
 	fields["name"] = cmp.Or(options.Name, clientName())
 	// The id is new, so the session is younger than the first attempt, whichever attempt created it.

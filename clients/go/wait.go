@@ -25,7 +25,7 @@ func (a acquisition) put(ctx context.Context, c *claim) (*response, error) {
 	// Only a definite rejection of every attempt leaves no claim behind that could still be granted.
 	c.mayExist = c.mayExist || !failed || e.Applied != AppliedNo
 	if failed && e.Code == "invalid-field" && e.pointer == "/holding" {
-		c.session.lacksHolding.Store(true)
+		c.session.sendsHolding.Store(false)
 		return a.put(ctx, c)
 	}
 	if failed && e.Code == "claim-ended" && e.reason == "timed-out" {
@@ -49,8 +49,7 @@ func (a acquisition) request(c *claim) request {
 			r.waitEnd = now.Add(min(longest, firstWaitMax))
 		}
 		fields["keep_waiting"] = !isLast
-		// A session that was created for this claim has no other yet.
-		if !c.ownsSession {
+		if c.session.sendsHolding.Load() {
 			if ids := a.wants.holding(c.want); ids != nil {
 				fields["holding"] = ids
 			}

@@ -74,14 +74,15 @@ def test_a_deadlock_of_two_sessions_is_reported(threads, client, fake, forward, 
     ours = connect(proxy.url)
     with ours.session() as session, client.session() as theirs, ExitStack() as stack:
         stack.enter_context(ours.lock(f"{name}-a", session=session))
-        threads.submit(lambda: [client.lock(f"{name}-{it}", session=theirs).acquire() for it in "ba"])
+        client.lock(f"{name}-b", session=theirs).acquire()
+        threads.submit(client.lock(f"{name}-a", session=theirs).acquire)
         eventually(lambda: view(http, f"{name}-a")["queue"])
         if has_bystander:
             threads.submit(ours.lock(f"{name}-b", session=session).acquire)
             eventually(lambda: claims(proxy, f"{name}-b"))
         with pytest.raises(holdfast.ProblemError, match="would-deadlock") as caught:
             ours.lock(f"{name}-b", session=session, wait=TIMEOUT).acquire()
-    assert len(caught.value.problem["stuck"]) == 2 + has_bystander
+    assert len(caught.value.problem["stuck"]) == 2
 
 
 @pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")

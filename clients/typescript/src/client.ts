@@ -112,9 +112,10 @@ export class Client implements AsyncDisposable {
 
   /** Creates a session that several locks and ephemeral keys can share. */
   async session(options: locks.SessionOptions = {}): Promise<locks.Session> {
-    checkOptions(options, { signal: "signal", ttlMs: "count", lockDelayMs: "count" });
+    checkOptions(options, { signal: "signal", ttlMs: "count", lockDelayMs: "count", independent: "boolean" });
     const wanted = { ttlMs: options.ttlMs ?? DEFAULT_TTL_MS, lockDelayMs: options.lockDelayMs ?? 0, isSole: false };
     const lease = await openLease(this.#locks, wanted, { signals: [options.signal, this.#closing.signal] });
+    lease.queue.sendsHolding = options.independent ?? false;
     return new SessionHandle(this.#locks, lease);
   }
 

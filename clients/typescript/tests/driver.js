@@ -111,7 +111,11 @@ function treeOf(snapshot) {
 
 const commands = {
   async session(command) {
-    const session = await client.session({ ttlMs: command.ttl_ms, lockDelayMs: command.lock_delay_ms });
+    const session = await client.session({
+      ttlMs: command.ttl_ms,
+      lockDelayMs: command.lock_delay_ms,
+      independent: command.independent,
+    });
     sessions.set(command.session, session);
     return { id: session.id };
   },

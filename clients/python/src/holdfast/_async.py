@@ -149,9 +149,15 @@ class AsyncClient:
     async def __aexit__(self, *_: object) -> None:
         await self.close()
 
-    def session(self, ttl: float = TTL_DEFAULT, *, name: str | None = None, lock_delay: float = 0) -> AsyncSession:
-        """Returns a session to acquire. A lock that it loses cannot be granted again for `lock_delay` seconds."""
-        return AsyncSession(SessionHolder(self._transport, ttl, name, lock_delay))
+    def session(
+        self, ttl: float = TTL_DEFAULT, *, name: str | None = None, lock_delay: float = 0, independent: bool = False
+    ) -> AsyncSession:
+        """Returns a session to acquire. A lock that it loses cannot be granted again for `lock_delay` seconds.
+
+        `independent` declares that each of its threads or tasks keeps its own locks, and never waits for another while
+        it holds one. The check for deadlocks then tells them apart.
+        """
+        return AsyncSession(SessionHolder(self._transport, ttl, name, lock_delay, independent))
 
     def lock(self, name: str, *, shared: bool = False, **options: Unpack[LockOptions]) -> AsyncLock:
         """Returns an exclusive or shared lock to acquire."""

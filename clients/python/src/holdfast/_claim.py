@@ -281,7 +281,7 @@ class ClaimHolder(Holder):
         if error.problem.get("reason") == "timed-out":
             raise from_problem(_TIMED_OUT) from error
         if self.session and error.code == "invalid-field" and error.problem.get("pointer") == "/holding":
-            self.session.lacks_holding = True
+            self.session.sends_holding = False
             return
         if error.code in UNSUPPORTED and self._fields.pop("min_hold_ms", None):
             return

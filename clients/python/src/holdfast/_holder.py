@@ -207,13 +207,20 @@ class Holder(ABC):
 
 
 class SessionHolder(Holder):
-    def __init__(self, transport: Transport, ttl: float, name: str | None = None, lock_delay: float = 0) -> None:
+    def __init__(
+        self,
+        transport: Transport,
+        ttl: float,
+        name: str | None = None,
+        lock_delay: float = 0,
+        independent: bool = False,
+    ) -> None:
         super().__init__(transport, "the session")
         self.lock_delay = lock_delay
         self.claims: dict[Holder, Want] = {}
         """The claims that have not finished, in the order of their calls."""
-        self.lacks_holding = False
-        """Whether a node has rejected the field `holding`."""
+        self.sends_holding = independent
+        """Whether its users are independent, and no node has rejected the field `holding`."""
         self._path = path("sessions", self.id)
         self._body = {
             "ttl_ms": millis(ttl),
@@ -231,13 +238,15 @@ class SessionHolder(Holder):
             self.wake(ended)
 
     def holding(self, want: Want) -> list[str] | None:
-        """Returns the field `holding` of a wait, or None if the server cannot take it.
+        """Returns the field `holding` of a wait, or None if the wait keeps all claims.
 
         It also names the locks in the wait's way. The server then does not queue it, so that their holders can pass.
         """
+        if not self.sends_holding:
+            return None
         kept = want.kept(list(self.claims.values()))
         ids = [claim.id for claim, it in self.claims.items() if it in kept or (it.is_held and it.overlaps(want))]
-        return None if self.lacks_holding or len(ids) > _HOLDING_MAX else ids
+        return ids if len(ids) <= _HOLDING_MAX else None
 
     def wake(self, changed: Want) -> None:
         for want in self.claims.values():

@@ -7,6 +7,11 @@ export interface SessionOptions extends CallOptions {
   ttlMs?: number | undefined;
   /** The time for which a lock stays closed after this session has lost it. Default: 0. */
   lockDelayMs?: number | undefined;
+  /**
+   * Declares that each task of the session keeps its own locks, and passes their signal to every wait on which they
+   * depend. The check for deadlocks then tells the tasks apart. Default: false.
+   */
+  independent?: boolean | undefined;
 }
 
 /** Owns locks and ephemeral keys. The client renews it until it is closed. */

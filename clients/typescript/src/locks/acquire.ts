@@ -136,7 +136,7 @@ async function inSharedSession(context: LockContext, plan: ClaimPlan, lease: Lea
           return await new ClaimRequest(context, { ...plan, sharing }, lease).run();
         } catch (error) {
           if (hasCode(error, "invalid-field") && error.problem?.pointer === "/holding") {
-            queue.lacksHolding = true;
+            queue.sendsHolding = false;
             continue;
           }
           if (!(error instanceof SessionEndedError) && queuesAgain(plan, error)) {

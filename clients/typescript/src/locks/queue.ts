@@ -22,16 +22,14 @@ export interface Waiter {
 
 export class SessionQueue {
   readonly #claims = new ByLock<Claim>();
-  /** The claims that have a block, by their ids. */
-  readonly #blocks = new Map<string, Claim>();
-  readonly #handles = new Set<Claim>();
+  readonly #claimsById = new Map<string, Claim>();
   readonly #waiters = new ByLock<Waiter>();
   /** The waiters that are certain to hold each claim. */
   readonly #holders = new WeakMap<Claim, Set<Waiter>>();
   readonly #sleeping = new Map<Waiter, AbortController>();
   #isSweepDue = false;
-  /** Whether a node has rejected the field `holding`. */
-  lacksHolding = false;
+  /** Whether the users are independent, and no node has rejected the field `holding`. */
+  sendsHolding = false;
 
   join(waiter: Waiter): void {
     this.#waiters.add(waiter);
@@ -48,38 +46,33 @@ export class SessionQueue {
 
   granted(claim: Claim): void {
     this.#claims.add(claim);
-    if (claim.caller.hasCallback) {
-      this.#blocks.set(claim.terms.id, claim);
-    } else {
-      this.#handles.add(claim);
-    }
+    this.#claimsById.set(claim.terms.id, claim);
   }
 
   ended(claim: Claim): void {
     this.#claims.delete(claim);
-    this.#blocks.delete(claim.terms.id);
-    this.#handles.delete(claim);
+    this.#claimsById.delete(claim.terms.id);
     this.wake(claim.target);
   }
 
   /**
-   * Returns the field `holding` of a wait, unless the server cannot take it. That names the blocks of the caller and of
-   * the waiters behind it, and all handles, because any caller may have one. It also names the claims on the same locks:
-   * the server then does not queue the wait behind them, so that their holders can pass it.
+   * Returns the field `holding` of a wait, unless it keeps all claims. That names the claims of the caller and of the
+   * waiters behind it. It also names the claims on the same locks: the server then does not queue the wait behind them,
+   * so that their holders can pass it.
    */
   holding(waiter: Waiter): string[] | undefined {
-    if (this.lacksHolding || this.#handles.size > HOLDING_MAX) {
+    if (!this.sendsHolding) {
       return undefined;
     }
-    const named = new Set([...this.#handles, ...this.#claims.sharing(waiter.target)]);
+    const named = new Set(this.#claims.sharing(waiter.target));
     // The loop also visits the waiters that it adds.
-    const dependents = new Set(this.#blocks.size === 0 ? [] : [waiter]);
+    const dependents = new Set(this.#claimsById.size === 0 ? [] : [waiter]);
     const visited = new Set<string>();
     for (const { own, target } of dependents) {
       const ids = [...own.certain.map((claim) => claim.terms.id), ...own.onStack()];
-      const blocks = ids.flatMap((id) => this.#blocks.get(id) ?? []);
-      blocks.forEach((claim) => named.add(claim));
-      for (const part of [target, ...blocks.map((claim) => claim.target)].flatMap((closed) => closed.parts)) {
+      const held = ids.flatMap((id) => this.#claimsById.get(id) ?? []);
+      held.forEach((claim) => named.add(claim));
+      for (const part of [target, ...held.map((claim) => claim.target)].flatMap((closed) => closed.parts)) {
         if (!visited.has(keyOf(part))) {
           visited.add(keyOf(part));
           [...this.#waiters.on(part)].filter((other) => other.canWait).forEach((other) => dependents.add(other));

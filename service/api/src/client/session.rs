@@ -43,6 +43,7 @@ pub struct SessionBuilder {
     name: Option<String>,
     labels: BTreeMap<String, String>,
     lock_delay: Duration,
+    is_independent: bool,
 }
 
 /// A session that a background task keeps alive.
@@ -73,6 +74,7 @@ impl Client {
             name: None,
             labels: BTreeMap::new(),
             lock_delay: Duration::ZERO,
+            is_independent: false,
         }
     }
 }
@@ -103,6 +105,13 @@ impl SessionBuilder {
         self
     }
 
+    /// Declares that the tasks that share the session are independent: each keeps its own guards, and none waits for another
+    /// while it holds one. The check for deadlocks then tells them apart, and reports no cycle that only the sessions have.
+    pub const fn independent(mut self) -> Self {
+        self.is_independent = true;
+        self
+    }
+
     /// Sends keepalives at this interval, of at least 100 ms, if that is less than a fifth of the TTL. The session then
     /// outlasts a longer outage, because more of its lease is left when one begins.
     pub fn renew_every(mut self, interval: Duration) -> Self {
@@ -130,7 +139,7 @@ impl SessionBuilder {
     }
 
     async fn start_as(self, id: String, wait: Wait) -> Result<Session, ClientError> {
-        let Self { client, ttl, name, labels, lock_delay, .. } = self;
+        let Self { client, ttl, name, labels, lock_delay, is_independent, .. } = self;
         let lock_delay_ms = (!lock_delay.is_zero()).then(|| millis(lock_delay));
         let request = SessionRequest { ttl_ms: Some(millis(ttl)), name, labels, lock_delay_ms };
         let reply = client.during(wait).send_session(&id, &request).await?;
@@ -141,7 +150,13 @@ impl SessionBuilder {
             KeepaliveHandle::start_by_keepalive(&client, &id, ttl, wait).await?.0
         };
         Ok(Session {
-            inner: Arc::new(SessionInner { client, id, handle, lock_delay, users: SessionUsers::default() }),
+            inner: Arc::new(SessionInner {
+                client,
+                id,
+                handle,
+                lock_delay,
+                users: SessionUsers::new(is_independent),
+            }),
         })
     }
 }

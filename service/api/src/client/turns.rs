@@ -1,7 +1,7 @@
 //! The tasks that share a session take turns at a lock, first come, first served.
 //!
-//! The server sees only the first of them, so its wait names all claims that depend on it. It also names those in its way. The
-//! server then rejects it rather than queue it, so that their holders can still pass it.
+//! The server takes a session for one thread of control, and rejects a claim that would wait behind the same session. If the tasks
+//! are independent, a wait tells it instead which claims depend on that wait.
 
 use std::{
     collections::HashSet,
@@ -27,11 +27,11 @@ const RETRY_PERIOD: Duration = Duration::from_millis(500);
 const HOLDING_MAX: usize = 64;
 
 /// The tasks that hold or wait for a lock of one session, in the order of their arrival.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone)]
 pub(super) struct SessionUsers {
     list: watch::Sender<Vec<SessionUser>>,
-    /// Whether a node has rejected the field `holding`.
-    lacks_holding: Arc<AtomicBool>,
+    /// Whether the tasks are independent, and no node has rejected the field `holding`.
+    sends_holding: Arc<AtomicBool>,
 }
 
 #[derive(Debug)]
@@ -73,8 +73,12 @@ pub(super) struct Holding {
 }
 
 impl Holding {
-    /// Returns their ids as of now, or `None` if the server cannot take them.
+    /// Returns their ids as of now, or `None` if the wait keeps all claims. It also names the claims in its way: the server then
+    /// does not queue it, so that their holders can pass it.
     pub(super) fn claims(&self) -> Option<Vec<String>> {
+        if !self.users.sends_holding.load(Ordering::Relaxed) {
+            return None;
+        }
         let users = self.users.list.borrow();
         let own = users.iter().find(|user| user.id == self.id)?;
         let (holders, waiters): (Vec<_>, Vec<_>) = users.iter().partition(|user| user.is_held());
@@ -97,11 +101,15 @@ impl Holding {
             |holder: &SessionUser| holder.targets.iter().any(|target| own.targets.contains(target));
         let named = holders.iter().filter(|holder| callers.contains(&holder.caller) || is_in_the_way(holder));
         let claims: Vec<_> = named.filter_map(|holder| holder.held_claim.clone()).collect();
-        (claims.len() <= HOLDING_MAX && !self.users.lacks_holding.load(Ordering::Relaxed)).then_some(claims)
+        (claims.len() <= HOLDING_MAX).then_some(claims)
     }
 }
 
 impl SessionUsers {
+    pub(super) fn new(are_independent: bool) -> Self {
+        Self { list: watch::Sender::default(), sends_holding: Arc::new(are_independent.into()) }
+    }
+
     pub(super) fn join(&self, targets: Vec<LockTarget>, is_exclusive: bool) -> SessionTurn {
         let id = rand::random();
         let caller = tokio::task::try_id().ok_or_else(|| std::thread::current().id());
@@ -217,7 +225,7 @@ impl SessionTurn {
     fn learns_lack_of_holding(&self, error: &ClientError) -> bool {
         let is_rejected = matches!(error, ClientError::Problem(problem)
             if problem.code() == ErrorCode::InvalidField && problem.pointer.as_deref() == Some("/holding"));
-        self.users.lacks_holding.fetch_or(is_rejected, Ordering::Relaxed);
+        self.users.sends_holding.fetch_and(!is_rejected, Ordering::Relaxed);
         is_rejected
     }
 

@@ -217,8 +217,8 @@ pub(super) async fn use_lock_sets(actor: &Actor) -> Option<()> {
 pub(super) async fn share_sessions(actor: &Actor) -> Option<()> {
     let [left, right] = ["left", "right"].map(unique_id);
     let lock = |name: &str| actor.client.lock(NAMESPACE, name).wait(secs(1));
-    let first = actor.client.session(secs(3)).start().await.ok()?;
-    let second = actor.client.session(secs(3)).start().await.ok()?;
+    let first = actor.client.session(secs(3)).independent().start().await.ok()?;
+    let second = actor.client.session(secs(3)).independent().start().await.ok()?;
     let _left = lock(&left).session(&first).acquire().await.ok()?;
     let _right = lock(&right).session(&second).acquire().await.ok()?;
     let mut other_task = JoinSet::new();

@@ -7,7 +7,7 @@ use futures_util::future::try_join_all;
 use holdfast_api::ErrorCode;
 use holdfast_api::client::Client;
 use holdfast_api::query::ReadQuery;
-use holdfast_tests::harness::{Cluster, NodeOptions, Polled, poll};
+use holdfast_tests::harness::{Cluster, Polled, poll};
 
 const WAIT: Duration = Duration::from_secs(20);
 
@@ -25,23 +25,14 @@ async fn a_free_lock_is_not_refused_for_another_acquire_in_flight() -> Result<()
 
 #[tokio::test]
 async fn a_task_ahead_does_not_hide_a_deadlock_with_another_session() -> Result<()> {
-    deadlock_behind_another_task(Cluster::start(1).await?).await?;
-    deadlock_behind_another_task(Cluster::start_with(1, &NodeOptions::default().with_level_max(5)).await?)
-        .await
-}
-
-async fn deadlock_behind_another_task(cluster: Cluster) -> Result<()> {
+    let cluster = Cluster::start(1).await?;
     let client = Client::new([cluster.nodes()[0].api_url()])?;
     let own = client.session(WAIT).start().await?;
     let other = client.session(WAIT).start().await?;
     let acquire = |name, session| client.lock("default", name).session(session).wait(WAIT).acquire();
     let a = acquire("a", &own).await?;
-    let [outer, inner] = ["b", "a"].map(|name| acquire(name, &other));
-    let rival = tokio::spawn(async move {
-        let b = outer.await?;
-        inner.await?.release().await?;
-        b.release().await
-    });
+    let b = acquire("b", &other).await?;
+    let rival = tokio::spawn(acquire("a", &other));
     poll("the rival's claim", WAIT, async || {
         match client.get_lock_status("default", "a", &ReadQuery::default()).await {
             Ok(status) if status.value.lock.queue.len() == 1 => Polled::Ready(()),
@@ -54,7 +45,8 @@ async fn deadlock_behind_another_task(cluster: Cluster) -> Result<()> {
     let refused = acquire("b", &own).await.err().and_then(|error| error.code());
     assert_eq!(refused, Some(ErrorCode::WouldDeadlock));
     a.release().await?;
-    rival.await??;
+    rival.await??.release().await?;
+    b.release().await?;
     ensure!(ahead.await??.is_held());
     Ok(())
 }

@@ -5,14 +5,11 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use holdfast_api::ErrorCode;
 use holdfast_api::client::{LockGuard, Session};
-use holdfast_tests::harness::{Cluster, NodeOptions};
 use reqwest::Method;
 use serde_json::{Value, json};
 
 use super::case::{ContractCase, during};
-use super::{
-    Action, CLAIMS, CLIENTS, LONG_MS, TTL_MS, TappedRequest, for_each, for_each_at, for_each_client, paths,
-};
+use super::{Action, CLAIMS, LONG_MS, TTL_MS, TappedRequest, for_each, for_each_client, paths};
 use crate::clients::journal::check_no_overlap;
 
 #[tokio::test]
@@ -65,9 +62,8 @@ async fn c13_an_acquire_is_not_sent_behind_a_wait_of_its_session() -> Result<()>
 
 #[tokio::test]
 #[ignore = "needs an outside program: make test-ecosystem"]
-async fn c13_below_level_6_a_cycle_through_the_lock_of_another_user_is_waited_out() -> Result<()> {
-    let cluster = Cluster::start_with(1, &NodeOptions::default().with_level_max(5)).await?;
-    for_each_at(cluster.nodes()[0].addresses().api, &CLIENTS, async |case| {
+async fn c13_a_cycle_through_the_lock_of_another_user_is_waited_out() -> Result<()> {
+    for_each_client(async |case| {
         // The rival holds the client's lock, and waits for that of the worker.
         let of_worker = case.below("worker");
         let rivals_session = case.admin.session(Duration::from_millis(LONG_MS)).start().await?;
@@ -94,12 +90,12 @@ async fn c13_below_level_6_a_cycle_through_the_lock_of_another_user_is_waited_ou
 
 #[tokio::test]
 #[ignore = "needs an outside program: make test-ecosystem"]
-async fn c13_a_wait_does_not_keep_the_lock_of_another_user() -> Result<()> {
+async fn c13_an_independent_wait_does_not_keep_the_lock_of_another_user() -> Result<()> {
     for_each_client(async |case| {
         let of_worker = case.below("worker");
         let rivals_session = case.admin.session(Duration::from_millis(LONG_MS)).start().await?;
         let rival = Box::pin(case.rival().session(&rivals_session).acquire()).await?;
-        case.session(LONG_MS, 0).await?;
+        start_independent_session(case).await?;
         let work =
             json!({ "worker": "w", "lock": of_worker, "session": "s", "rounds": 1, "work_ms": LONG_MS });
         case.call("work", work).await?;
@@ -170,11 +166,15 @@ async fn c13_a_wait_behind_other_users_is_refused_if_it_closes_a_cycle() -> Resu
     .await
 }
 
+async fn start_independent_session(case: &ContractCase) -> Result<Value> {
+    case.driver.call(json!({ "op": "session", "session": "s", "ttl_ms": LONG_MS, "independent": true })).await
+}
+
 /// Lets two workers of the session `s` wait for the client's lock, and returns the session and the guard of its holder.
 async fn queue_two_workers(case: &ContractCase) -> Result<(Session, LockGuard)> {
     let rivals_session = case.admin.session(Duration::from_millis(LONG_MS)).start().await?;
     let rival = Box::pin(case.rival().session(&rivals_session).acquire()).await?;
-    case.session(LONG_MS, 0).await?;
+    start_independent_session(case).await?;
     for worker in ["a", "b"] {
         case.call("work", json!({ "worker": worker, "session": "s", "rounds": 1, "wait_ms": LONG_MS }))
             .await?;
@@ -202,7 +202,7 @@ async fn c13_a_session_stops_naming_its_claims_to_an_earlier_release() -> Result
             problem["pointer"] = json!("/holding")
         });
         case.tap.on("PUT \"holding\"", rejection);
-        case.session(LONG_MS, 0).await?;
+        start_independent_session(case).await?;
         for lock in ["first", "second"] {
             let claim =
                 json!({ "lock": case.below(lock), "session": "s", "wait_ms": LONG_MS, "min_hold_ms": 1 });
