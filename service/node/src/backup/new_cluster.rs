@@ -135,11 +135,7 @@ pub(super) struct NewCluster<'a> {
 impl<'a> NewCluster<'a> {
     /// Begins the directory of a request, for a copy of a cluster that `was_encrypted` or not.
     pub(super) fn begin(request: &'a RestoreRequest<'a>, was_encrypted: bool) -> Result<Self, RestoreError> {
-        let was_encrypted =
-            was_encrypted || request.replaced_states().any(|state| state.key_list().current().is_some());
-        if was_encrypted && matches!(request.encryption, RestoreEncryption::Unspecified) {
-            return Err(RestoreError::EncryptionUnspecified);
-        }
+        request.check_encryption(was_encrypted)?;
         let directory = match NewDirectory::begin(request.data_dir, request.replace)? {
             RestoreTarget::Free(directory) => directory,
             RestoreTarget::Taken(occupant) => return Err(RestoreError::Taken(occupant)),
@@ -227,6 +223,16 @@ impl<'a> NewCluster<'a> {
 }
 
 impl RestoreRequest<'_> {
+    /// Checks that the request says what becomes of data that was encrypted.
+    pub(super) fn check_encryption(&self, was_encrypted: bool) -> Result<(), RestoreError> {
+        let was_encrypted =
+            was_encrypted || self.replaced_states().any(|state| state.key_list().current().is_some());
+        if was_encrypted && matches!(self.encryption, RestoreEncryption::Unspecified) {
+            return Err(RestoreError::EncryptionUnspecified);
+        }
+        Ok(())
+    }
+
     /// Opens the readable states of the data that is being replaced.
     fn replaced_states(&self) -> impl Iterator<Item = StateDb> + use<> {
         let states = std::fs::read_dir(self.data_dir.join("state")).ok().filter(|_| self.replace);

@@ -1,6 +1,7 @@
 //! Makes the data directory of a new cluster from a standby's backup, which is read only once.
 
 use holdfast_core::domain::RestoreKind;
+use holdfast_storage::data_dir::Occupant;
 
 use crate::backup::new_cluster::NewCluster;
 use crate::backup::{BackupError, BackupItem, Manifest, Restoration, RestoreError, RestoreRequest, Unpacker};
@@ -42,10 +43,13 @@ fn begin<'a>(request: &'a RestoreRequest<'a>, manifest: &Manifest) -> Result<New
     if manifest.standby.is_none() {
         return Err(RestoreError::NoStandby);
     }
-    // The directory and the key are checked first, because no lease is renewed once the primary is retired.
-    let new = NewCluster::begin(request, manifest.encrypted_at_rest)?;
     if request.kind == RestoreKind::Switchover && !manifest.retired {
-        return Err(RestoreError::NotRetired { cluster_id: manifest.cluster_id.clone() });
+        // The key and the directory are checked first, because no lease is renewed once the primary is retired.
+        request.check_encryption(manifest.encrypted_at_rest)?;
+        return Err(match Occupant::of(request.data_dir)? {
+            Some(occupant) => RestoreError::Taken(occupant),
+            None => RestoreError::NotRetired { cluster_id: manifest.cluster_id.clone() },
+        });
     }
-    Ok(new)
+    NewCluster::begin(request, manifest.encrypted_at_rest)
 }
