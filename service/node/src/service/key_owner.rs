@@ -16,7 +16,7 @@ use crate::service::{Caller, Result, Service, ServiceError};
 /// The hash of an idempotency key and its subject.
 type OwnedKey = [u8; 32];
 
-/// What an attempt without a subject registers.
+/// The placeholder that is stored for an unauthenticated request, whose idempotency key has no subject.
 const NO_OWNER: OwnedKey = [0; 32];
 
 /// Registers the key of an attempt unless an earlier one has, and returns the key that this attempt must use.
