@@ -10,6 +10,7 @@ use crate::{
         compat::ResponseDecoder,
         error::{AttemptError, ClientError, ProtocolError},
         hedge::Arrivals,
+        replaced::{ReplacedClusters, cluster_of, is_refusal},
     },
     error::{Applied, ErrorCode, Problem},
     header,
@@ -101,13 +102,14 @@ pub(crate) async fn attempt(
     request: &WireRequest,
     timeout: Duration,
     arrivals: &Arrivals,
+    replaced: &ReplacedClusters,
 ) -> Result<WireResponse, FailedAttempt> {
     let mut builder = request.builder(http, url).timeout(timeout);
     if let Some(body) = &request.body {
         builder = builder.body(body.clone());
     }
-    let response = send(builder).await?;
-    arrivals.during(read_response(response)).await
+    let response = send(builder, replaced).await?;
+    arrivals.during(read_response(response, replaced)).await
 }
 
 /// Requests a stream once. `timeout` covers the head of a successful response, whose body is endless, and the
@@ -120,14 +122,15 @@ pub(crate) async fn open(
     url: Url,
     request: &WireRequest,
     timeout: Duration,
+    replaced: &ReplacedClusters,
 ) -> Result<reqwest::Response, FailedAttempt> {
     let builder = request.builder(http, url);
     let opened = async {
-        let response = send(builder).await?;
+        let response = send(builder, replaced).await?;
         if response.status() == StatusCode::OK && is_from_node(response.headers()) {
             return Ok(response);
         }
-        let status = read_response(response).await?.status;
+        let status = read_response(response, replaced).await?.status;
         Err(FailedAttempt::Final(ClientError::Protocol { status, detail: ProtocolError::Status }))
     };
     match tokio::time::timeout(timeout, opened).await {
@@ -136,8 +139,14 @@ pub(crate) async fn open(
     }
 }
 
-async fn send(builder: reqwest::RequestBuilder) -> Result<reqwest::Response, FailedAttempt> {
-    builder.send().await.map_err(|error| {
+async fn send(
+    mut builder: reqwest::RequestBuilder,
+    replaced: &ReplacedClusters,
+) -> Result<reqwest::Response, FailedAttempt> {
+    if let Some(ids) = replaced.header() {
+        builder = builder.header(header::REPLACED, ids);
+    }
+    let response = builder.send().await.map_err(|error| {
         if error.is_connect() {
             FailedAttempt::NotApplied {
                 error: AttemptError::Connect(error),
@@ -147,10 +156,19 @@ async fn send(builder: reqwest::RequestBuilder) -> Result<reqwest::Response, Fai
         } else {
             uncertain(AttemptError::NoAnswer(error))
         }
-    })
+    })?;
+    replaced.learn(response.headers());
+    // The body of a 503 may say that the request was not executed.
+    if response.status() != StatusCode::SERVICE_UNAVAILABLE {
+        replaced.check(cluster_of(response.headers())).map_err(uncertain)?;
+    }
+    Ok(response)
 }
 
-async fn read_response(response: reqwest::Response) -> Result<WireResponse, FailedAttempt> {
+async fn read_response(
+    response: reqwest::Response,
+    replaced: &ReplacedClusters,
+) -> Result<WireResponse, FailedAttempt> {
     let status = response.status().as_u16();
     let headers = response.headers().clone();
     let is_success = matches!(status, 200..300 | 304);
@@ -160,7 +178,12 @@ async fn read_response(response: reqwest::Response) -> Result<WireResponse, Fail
     // A success without its body is an unknown outcome, because the token or revision is in the body.
     let body = read_body(response).await.map_err(uncertain)?;
     let response = WireResponse { status, headers, body };
-    if is_success { Ok(response) } else { Err(classify(&response)) }
+    let failure = (!is_success).then(|| classify(&response));
+    let is_refused = matches!(&failure, Some(FailedAttempt::NotApplied { error: AttemptError::Problem(problem), .. }) if is_refusal(problem));
+    if !is_refused {
+        replaced.check(cluster_of(&response.headers)).map_err(uncertain)?;
+    }
+    failure.map_or(Ok(response), Err)
 }
 
 /// Returns whether a node has sent these headers. One that belongs to no cluster yet can name only itself.

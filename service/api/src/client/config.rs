@@ -140,7 +140,9 @@ impl Client {
             WriteGuard { kind: ContestKind::Election, name: election.to_owned(), token: fencing_token };
         let options = WriteOptions { guard: Some(guard), ..WriteOptions::default() };
         let path = path::election_value(namespace, election);
-        let mut call = write_call(Method::PUT, path, &options)?.with_header("Content-Type", content_type)?;
+        let mut call = self
+            .guarded_write(namespace, Method::PUT, path, &options)?
+            .with_header("Content-Type", content_type)?;
         call.wire.body = Some(value.into());
         self.empty(call).await
     }
@@ -194,8 +196,9 @@ impl Client {
     ) -> Result<Answer<ConfigWritten>, ClientError> {
         let query = PutQuery { session: options.session.clone() };
         let path = self.key_target(path::config_key, namespace, key, &query.to_query_string());
-        let mut call =
-            self.config_write(Method::PUT, path, options)?.with_header("Content-Type", content_type)?;
+        let mut call = self
+            .config_write(namespace, Method::PUT, path, options)?
+            .with_header("Content-Type", content_type)?;
         call.wire.body = Some(value.into());
         let reply = self.send(call).await?;
         let mod_revision = etag(&reply)?.0;
@@ -216,6 +219,7 @@ impl Client {
     ) -> Result<Answer<()>, ClientError> {
         refuse_session(options)?;
         self.empty(self.config_write(
+            namespace,
             Method::DELETE,
             self.key_target(path::config_key, namespace, key, ""),
             options,
@@ -276,8 +280,12 @@ impl Client {
         options: &WriteOptions,
     ) -> Result<Answer<ConfigWrite>, ClientError> {
         refuse_session(options)?;
-        let call =
-            self.config_write(Method::POST, self.key_target(path::rollback, namespace, key, ""), options)?;
+        let call = self.config_write(
+            namespace,
+            Method::POST,
+            self.key_target(path::rollback, namespace, key, ""),
+            options,
+        )?;
         self.json(call.with_json(request)).await
     }
 
@@ -297,6 +305,7 @@ impl Client {
         let TxnOptions { guard, idempotency_key } = options.clone();
         let options = WriteOptions { guard, idempotency_key, ..WriteOptions::default() };
         let call = self.config_write(
+            namespace,
             Method::POST,
             self.for_keys(path::txn(namespace), txn_keys(request)),
             &options,
@@ -320,11 +329,32 @@ impl Client {
     /// header could be dropped silently.
     pub(super) fn config_write(
         &self,
+        namespace: &str,
         method: Method,
         path: String,
         options: &WriteOptions,
     ) -> Result<Call, ClientError> {
-        write_call(method, with_parameter(path, "message", self.message.as_deref()), options)
+        self.guarded_write(
+            namespace,
+            method,
+            with_parameter(path, "message", self.message.as_deref()),
+            options,
+        )
+    }
+
+    /// Builds a write that names the cluster of its guard, if this client has that grant.
+    fn guarded_write(
+        &self,
+        namespace: &str,
+        method: Method,
+        path: String,
+        options: &WriteOptions,
+    ) -> Result<Call, ClientError> {
+        let call = write_call(method, path, options)?;
+        match options.guard.as_ref().and_then(|guard| self.transport.grants.cluster_of(namespace, guard)) {
+            Some(cluster) => call.with_header(header::GUARD_CLUSTER, &cluster),
+            None => Ok(call),
+        }
     }
 }
 

@@ -96,7 +96,8 @@ pub enum AttemptError {
     /// The connection broke or timed out. The request may have been sent.
     #[error("no response: {0}")]
     NoAnswer(#[source] reqwest::Error),
-    /// The server returned a retryable error, or reported that the outcome is unknown.
+    /// The server returned a retryable error, or reported that the outcome is unknown. A response of a cluster that has
+    /// been replaced is discarded, and reported as `no-leader` with the cause `cluster-replaced`.
     #[error("{0}")]
     Problem(Box<Problem>),
     /// A response that is not from a node, but for example from a proxy. It counts as no response.

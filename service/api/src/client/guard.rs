@@ -11,6 +11,7 @@ use crate::{
         Call, Client, ClientError, LeaseTime, Session,
         claims::LockTarget,
         clean_up::{CleanUp, OnDrop},
+        grants::GrantRecord,
         lease::{Lease, Lost, WatchedClaim},
         session::{KeepaliveHandle, keep_alive_once},
         turns::SessionTurn,
@@ -21,7 +22,8 @@ use crate::{
 /// A held lock, or the leadership of an election.
 ///
 /// Check [`is_held`](Self::is_held) immediately before each side effect, and send the
-/// [`fencing_token`](Self::fencing_token) with it.
+/// [`fencing_token`](Self::fencing_token) with it. While the guard exists, even after a loss, a write of the same client with
+/// that token in its [`WriteGuard`](crate::config::WriteGuard) also names the cluster that granted it.
 ///
 /// Dropping the guard releases the lock in the background, so work that can outlive its task, such as that of
 /// `spawn_blocking`, must own the guard. If the guard has the last clone of the caller's session, that session expires
@@ -36,6 +38,8 @@ pub struct LockGuard {
     /// The task that gives the lock up at the end of its maximum hold.
     timer: Option<JoinHandle<()>>,
     turn: Option<SessionTurn>,
+    /// Makes the client's guarded writes name the cluster of the grant.
+    record: Option<GrantRecord>,
     is_detached: bool,
 }
 
@@ -72,10 +76,19 @@ impl LockGuard {
             owner,
             timer: None,
             turn: None,
+            record: None,
             is_detached: false,
         };
         guard.timer = guard.claim.ends_at.map(|end| guard.give_up_at(end));
         guard
+    }
+
+    /// Records the cluster that granted the claim.
+    pub(super) fn granted_by(mut self, cluster: Option<&str>) -> Self {
+        let target = |name: &String| LockTarget { name: name.clone(), ..self.claim.path.target.clone() };
+        let keys = self.claim.locks.iter().map(|lock| (target(&lock.name), lock.fencing_token)).collect();
+        self.record = cluster.map(|cluster| self.client.transport.grants.record(keys, cluster));
+        self
     }
 
     /// Keeps the place among the users of the session, as a holder.
@@ -108,6 +121,12 @@ impl LockGuard {
     #[must_use]
     pub fn fencing_token_of(&self, lock: &str) -> Option<u64> {
         self.claim.locks.iter().find(|held| held.name == lock).map(|held| held.fencing_token)
+    }
+
+    /// Returns the id of the cluster that granted the lock. An unrelated cluster can issue the same fencing token.
+    #[must_use]
+    pub fn cluster_id(&self) -> Option<&str> {
+        self.record.as_ref().map(|record| record.cluster.as_str())
     }
 
     /// Returns the claim id.

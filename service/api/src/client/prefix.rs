@@ -58,7 +58,7 @@ impl Client {
         let options = WriteOptions { guard, idempotency_key, ..WriteOptions::default() };
         let keys = request.put.iter().map(|put| &put.key).chain(&request.delete);
         let target = self.for_keys(path::batch(namespace), keys);
-        self.json(self.config_write(Method::POST, target, &options)?.with_json(request)).await
+        self.json(self.config_write(namespace, Method::POST, target, &options)?.with_json(request)).await
     }
 
     /// Deletes all keys that start with a prefix atomically, in one revision.
@@ -71,7 +71,8 @@ impl Client {
         prefix: &str,
         options: &PrefixOptions,
     ) -> Result<Answer<BatchResult>, ClientError> {
-        self.json(self.prefix_write(Method::DELETE, path::prefix(namespace), prefix, options)?).await
+        self.json(self.prefix_write(namespace, Method::DELETE, path::prefix(namespace), prefix, options)?)
+            .await
     }
 
     /// Restores the keys that start with a prefix to an earlier revision atomically, as one new revision.
@@ -87,12 +88,14 @@ impl Client {
         request: &RollbackRequest,
         options: &PrefixOptions,
     ) -> Result<Answer<BatchResult>, ClientError> {
-        let call = self.prefix_write(Method::POST, path::prefix_rollback(namespace), prefix, options)?;
+        let call =
+            self.prefix_write(namespace, Method::POST, path::prefix_rollback(namespace), prefix, options)?;
         self.json(call.with_json(request)).await
     }
 
     fn prefix_write(
         &self,
+        namespace: &str,
         method: Method,
         path: String,
         prefix: &str,
@@ -101,7 +104,12 @@ impl Client {
         let PrefixOptions { all, unchanged_since, guard, idempotency_key } = options.clone();
         let path = with_parameter(with_prefix(path, prefix), "all", all.then_some(true));
         let path = with_parameter(path, "unchanged_since", unchanged_since);
-        self.config_write(method, path, &WriteOptions { guard, idempotency_key, ..WriteOptions::default() })
+        self.config_write(
+            namespace,
+            method,
+            path,
+            &WriteOptions { guard, idempotency_key, ..WriteOptions::default() },
+        )
     }
 
     /// Returns one page of the keys with a prefix that differ between two revisions.

@@ -15,6 +15,7 @@ use crate::{
         holds::undecided,
         lease::WatchedClaim,
         millis, random_id, read_json,
+        replaced::cluster_of,
         session::{KeepaliveHandle, lease_ended},
         transport::CallResponse,
         turns::SessionTurn,
@@ -317,10 +318,11 @@ impl LockRequest {
             }
         };
         let claim = WatchedClaim::new(address, grant.locks.clone(), self.client.clock().now(), self.max_hold);
+        let cluster = cluster_of(&grant.reply.wire.headers).map(ToOwned::to_owned);
         match Box::pin(self.ensure_lease(&claim, grant, session, wait)).await {
             Ok(owner) => {
                 clean_up.disarm();
-                Ok(LockGuard::new(&self.client, claim, owner))
+                Ok(LockGuard::new(&self.client, claim, owner).granted_by(cluster.as_deref()))
             }
             Err(error) => {
                 clean_up.delete_briefly().await;

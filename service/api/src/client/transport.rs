@@ -32,10 +32,12 @@ use crate::{
         compat::ResponseDecoder,
         credentials::BearerToken,
         error::{AttemptError, ClientError, InvalidRequest, ProtocolError},
+        grants::Grants,
         hedge::{Arrivals, Hedge, Round},
         keepalives::SharedKeepalives,
         pool::Pool,
         proxy::Route,
+        replaced::{ReplacedClusters, is_discarded},
     },
     error::{Applied, ErrorCode},
 };
@@ -152,6 +154,8 @@ pub(crate) struct Transport {
     /// The background deletions of claims and sessions.
     pub(super) clean_ups: TaskTracker,
     pub(super) keepalives: SharedKeepalives,
+    pub(super) replaced: ReplacedClusters,
+    pub(super) grants: Arc<Grants>,
     token: Option<BearerToken>,
     on_retry: Option<OnRetry>,
     /// The index of the endpoint that responded last. Calls start there.
@@ -174,6 +178,8 @@ impl Transport {
             decoder,
             routes,
             clean_ups: TaskTracker::new(),
+            replaced: ReplacedClusters::default(),
+            grants: Arc::default(),
             token,
             on_retry,
             current: AtomicUsize::new(0),
@@ -199,8 +205,9 @@ impl Transport {
             self.authorize(endpoint, &mut request);
             let timeout = deadline.remaining().min(timeouts.attempt.saturating_add(wait));
             let sent_at = clock.now();
-            let mut result =
-                attempt(&http, url, &request, timeout, arrivals).await.map(|wire| (wire, sent_at));
+            let mut result = attempt(&http, url, &request, timeout, arrivals, &self.replaced)
+                .await
+                .map(|wire| (wire, sent_at));
             if !timeouts.wait_left().is_zero() {
                 result = result.map_err(FailedAttempt::retrying_server_errors);
             }
@@ -329,7 +336,7 @@ impl Transport {
                 .map_err(FailedAttempt::Final)?;
             let mut request = request.clone();
             self.authorize(endpoint, &mut request);
-            open(&http, url, &request, timeout).await
+            open(&http, url, &request, timeout, &self.replaced).await
         };
         self.round(first, hedge, Duration::ZERO, &Arrivals::default(), send).await
     }
@@ -381,9 +388,10 @@ impl Transport {
 /// Returns the error of a call in which no attempt was applied.
 pub(crate) fn not_applied_error(attempts: u32, last: AttemptError) -> ClientError {
     match last {
-        AttemptError::Problem(problem) => ClientError::Problem(problem),
+        AttemptError::Problem(problem) if !is_discarded(&problem) => ClientError::Problem(problem),
         AttemptError::Status(status @ 300..500) => foreign_rejection(status),
-        AttemptError::Connect(_)
+        AttemptError::Problem(_)
+        | AttemptError::Connect(_)
         | AttemptError::NoAnswer(_)
         | AttemptError::Status(_)
         | AttemptError::TooLarge { .. }

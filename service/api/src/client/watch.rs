@@ -27,6 +27,7 @@ use crate::{
         clock::CallDeadline,
         header_name,
         hedge::Hedge,
+        replaced::cluster_of,
         sse::{SseFrame, SseParser, StreamFault},
         transport::not_applied_error,
     },
@@ -206,6 +207,8 @@ pub struct Watch<C: Watched> {
     /// The batches of the initial state received so far.
     state: Option<C::State>,
     frames: VecDeque<SseFrame>,
+    /// The cluster that has sent the frames.
+    cluster: Option<String>,
     connection: Option<WatchConnection>,
     endpoint: usize,
     retry: ReconnectState,
@@ -285,6 +288,7 @@ impl<C: Watched> Watch<C> {
             position: None,
             state: None,
             frames: VecDeque::new(),
+            cluster: None,
             connection: None,
             endpoint: client.transport.current(),
             retry: ReconnectState::default(),
@@ -328,6 +332,10 @@ impl<C: Watched> Watch<C> {
                 return Err(WatchError::Ended);
             }
             while let Some(frame) = self.frames.pop_front() {
+                if let Err(error) = self.client.transport.replaced.check(self.cluster.as_deref()) {
+                    self.broken(error, None, RetryTarget::OtherEndpoint);
+                    break;
+                }
                 match self.handle_frame(frame) {
                     Ok(Some(item)) => return Ok(item),
                     Ok(None) => {}
@@ -439,6 +447,7 @@ impl<C: Watched> Watch<C> {
             let detail = ProtocolError::Header("Content-Type");
             return Err(ClientError::Protocol { status: 200, detail }.into());
         }
+        self.cluster = cluster_of(response.headers()).map(ToOwned::to_owned);
         self.connection =
             Some(WatchConnection { response, parser: SseParser::default(), last_read_at: Instant::now() });
         Ok(())

@@ -8,6 +8,7 @@ mod failover;
 mod guard;
 mod mock_server;
 mod session;
+mod succession;
 mod transport;
 mod waiting;
 mod watch;
