@@ -44,6 +44,7 @@ enum Command {
     ///   HOLDFAST_LOCK           the lock name
     ///   HOLDFAST_NAMESPACE      the namespace
     ///   HOLDFAST_FENCING_TOKEN  the fencing token of this grant
+    ///   HOLDFAST_GUARD_CLUSTER  the ID of the cluster that granted it, which --guard sends along
     ///   HOLDFAST_SESSION        the session ID
     ///   HOLDFAST_CLAIM          the claim ID
     ///   HOLDFAST_ENDPOINT       the cluster endpoints

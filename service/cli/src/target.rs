@@ -11,6 +11,7 @@ use holdfast_api::duration;
 use holdfast_runtime::exit::{ExitReason, Fatal};
 
 use crate::failure;
+use crate::lock_run;
 use crate::output::Format;
 use crate::warnings::ClientWarnings;
 
@@ -230,6 +231,7 @@ impl ClientTarget {
         if !settings.endpoints.is_empty() {
             endpoints.listed = settings.endpoints.join(", ");
         }
+        lock_run::remember_enclosing_grant(&endpoints.client);
         let namespace = endpoints.client.default_namespace().to_owned();
         Ok(Self { endpoints, settings, namespace, output: globals.output })
     }

@@ -16,7 +16,7 @@ use crate::lock_run::channel::{GuardChannel, GuardEvent, GuardRequest, send_desc
 use crate::lock_run::signals::{ForwardedSignal, Signals};
 use crate::lock_run::terminal::{self, ControllingTerminal};
 use crate::lock_run::timing::boot_ms;
-use crate::lock_run::{LockRun, brief, name_variable, notify, reexec};
+use crate::lock_run::{CLUSTER_VARIABLE, LockRun, brief, name_variable, notify, reexec};
 
 /// The exit code of a command that was killed by SIGKILL.
 const KILLED: u8 = 128 + 9;
@@ -114,6 +114,7 @@ impl LockHolder<'_> {
             .env(name_variable(run.kind), &run.name)
             .env("HOLDFAST_NAMESPACE", &run.target.namespace)
             .env("HOLDFAST_FENCING_TOKEN", guard.fencing_token().to_string())
+            .env(CLUSTER_VARIABLE, guard.cluster_id().unwrap_or_default())
             .env("HOLDFAST_SESSION", session)
             .env("HOLDFAST_CLAIM", guard.claim())
             .envs(run.target.child_variables())

@@ -30,7 +30,8 @@ use std::time::Duration;
 use crate::lock_run::timing::boot_ms;
 use clap::Args;
 use holdfast_api::claims::{ClaimMode, ContestKind};
-use holdfast_api::client::{Lost, Session};
+use holdfast_api::client::{Client, Lost, Session};
+use holdfast_api::config::WriteGuard;
 use holdfast_api::duration;
 use holdfast_runtime::exit::{ExitReason, Fatal};
 use holdfast_types::limits::{LOCK_DELAY_MS_MAX, MIN_HOLD_MS_MAX};
@@ -183,6 +184,25 @@ const fn name_variable(kind: ContestKind) -> &'static str {
     match kind {
         ContestKind::Lock => "HOLDFAST_LOCK",
         ContestKind::Election => "HOLDFAST_ELECTION",
+    }
+}
+
+/// The environment variable that gives the command the cluster of its grant. `HOLDFAST_CLUSTER_ID` is a setting of a node.
+const CLUSTER_VARIABLE: &str = "HOLDFAST_GUARD_CLUSTER";
+
+/// Makes writes that are guarded by the grant of an enclosing `lock run` or `elect run` name its cluster.
+pub(crate) fn remember_enclosing_grant(client: &Client) {
+    let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
+    let token = variable("HOLDFAST_FENCING_TOKEN").and_then(|token| token.parse().ok());
+    let (Some(cluster), Some(namespace), Some(token)) =
+        (variable(CLUSTER_VARIABLE), variable("HOLDFAST_NAMESPACE"), token)
+    else {
+        return;
+    };
+    for kind in ContestKind::ALL {
+        if let Some(name) = variable(name_variable(kind)) {
+            client.remember_grant(&namespace, &WriteGuard { kind, name, token }, &cluster);
+        }
     }
 }
 
