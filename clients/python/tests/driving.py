@@ -40,6 +40,7 @@ class Command:
     key: str = ""
     value: str = ""
     token: int = 0
+    from_handle: bool = False
     if_revision: int | None = None
     seed: int = 0
     prefixes: list[str] | None = None
@@ -47,10 +48,6 @@ class Command:
     cache: str | None = None
     reject: str | None = None
     health_file: str | None = None
-
-    @property
-    def guard(self):
-        return holdfast.Guard(self.lock, self.token) if self.lock else None
 
     def record(self, event, token=0, at=None, **fields):
         """Appends an event of this command's worker to the journal."""
@@ -136,12 +133,18 @@ class Driver:
             return "closed" if was_closed else "revoked"
         return lock.reason if lock.reason in ("deadline", "revoked") else "closed"
 
+    def guard(self, command):
+        if command.from_handle:
+            return self.locks[command.lock].guard
+        return holdfast.Guard(command.lock, command.token) if command.lock else None
+
     def put(self, command):
-        return self.client.put(command.key, command.value, if_revision=command.if_revision, guard=command.guard)
+        return self.client.put(command.key, command.value, if_revision=command.if_revision, guard=self.guard(command))
 
     def txn(self, command):
         compare = [holdfast.Compare(command.key, "mod_revision", "=", command.if_revision or 0)]
-        return self.client.txn(compare=compare, success=[holdfast.Put(command.key, command.value)], guard=command.guard)
+        success = [holdfast.Put(command.key, command.value)]
+        return self.client.txn(compare=compare, success=success, guard=self.guard(command))
 
     def close(self, command):
         # Version 0.2 lacks the option.

@@ -13,11 +13,13 @@ from ._errors import (
     ForeignResponseError,
     HoldfastError,
     InvalidRequestError,
+    ProblemError,
     ProtocolError,
     UnreachableError,
     from_problem,
 )
 from ._pool import Pool
+from ._replaced import ReplacedClusters
 from ._settings import Route, Settings
 from ._wire import BODY_BYTES_MAX, Call, Reply, millis, to_bytes
 
@@ -39,13 +41,17 @@ class Failure:
     retry_after: float = 0
 
 
-async def attempt(settings: Settings, pool: Pool, call: Call, endpoint: int, wait: float) -> Reply | Failure:
+async def attempt(
+    settings: Settings, replaced: ReplacedClusters, pool: Pool, call: Call, endpoint: int, wait: float
+) -> Reply | Failure:
     """Sends the request once, on the route with this index. `wait` is what remains of the call's wait."""
     route = settings.routes[endpoint]
     try:
         request = _request(settings, call, route, wait)
     except (httpx.InvalidURL, TypeError, ValueError) as error:
         return Failure(InvalidRequestError(str(error)), is_final=True)
+    if replaced.ids:
+        request.headers["Replaced-Clusters"] = ", ".join(replaced.ids)
     context = settings.tls.context()
     connection = pool.take(route, context)
     is_usable = False
@@ -53,6 +59,10 @@ async def attempt(settings: Settings, pool: Pool, call: Call, endpoint: int, wai
         async with _compat.timeout((call.attempt_timeout or settings.attempt_timeout) + wait):
             sent_at = _clock.now()
             response = await connection.handle_async_request(request)
+            replaced.learn(response)
+            # The body of a 503 may say that the request was not executed.
+            if response.status_code != 503 and (discarded := replaced.error(response)):
+                return Failure(discarded, is_uncertain=True)
             has_cluster_id = "Cluster-Id" in response.headers
             if response.is_success and not has_cluster_id:
                 return _foreign(route, response.status_code)
@@ -70,9 +80,12 @@ async def attempt(settings: Settings, pool: Pool, call: Call, endpoint: int, wai
     if is_open:
         return Reply(response, body, endpoint, sent_at, connection)
     pool.put_back(route, context, connection)
+    failure = None if response.is_success else _problem(response, body)
+    if (discarded := replaced.error(response)) and not (failure and _is_refusal(failure.error)):
+        return Failure(discarded, is_uncertain=True)
     if response.is_success:
         return Reply(response, body, endpoint, sent_at)
-    if failure := _problem(response, body):
+    if failure:
         return failure
     if (has_cluster_id and response.status_code < 500) or response.status_code in _TOO_LARGE:
         message = f"{route}: status {response.status_code} without a Holdfast problem document"
@@ -119,6 +132,11 @@ def _is_tls_fault(error: BaseException | None) -> bool:
         error = error.__cause__ or error.__context__
     # The subclasses other than that for verification report an interrupted handshake.
     return type(error) in (ssl.SSLError, ssl.SSLCertVerificationError)
+
+
+def _is_refusal(error: HoldfastError) -> bool:
+    """Returns whether a node has declined the request because its cluster is replaced."""
+    return isinstance(error, ProblemError) and error.cause == "cluster-replaced" and error.retryable
 
 
 def _foreign(route: Route, status: int) -> Failure:

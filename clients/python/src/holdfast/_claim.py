@@ -26,7 +26,7 @@ from ._lease import Lease
 from ._line import Place
 from ._settings import client_name
 from ._transport import OVERDUE, Transport, backoff, log
-from ._values import Guard
+from ._values import Guard, granted_by
 from ._wire import Call, Reply, integer, media_type, millis, to_bytes
 from ._write import write
 
@@ -84,6 +84,7 @@ class ClaimHolder(Holder):
         segments = ["lock-sets"] if name is None else [collection[0], name, collection[1]]
         self._collection = transport.path(*segments)
         self.session_id = ""
+        self._cluster_id = ""
         self.tokens: dict[str, int] = {}
         self.initial_value: str | bytes | None = None
 
@@ -96,7 +97,7 @@ class ClaimHolder(Holder):
         if not self.tokens:
             raise InvalidRequestError(f"{self.description} has not been acquired")
         name = max(self.tokens, key=self.tokens.__getitem__)
-        return Guard(name, self.tokens[name], self._kind)
+        return granted_by(Guard(name, self.tokens[name], self._kind), self._cluster_id)
 
     async def publish(self, value: str | bytes) -> None:
         self.check_process()
@@ -313,6 +314,7 @@ class ClaimHolder(Holder):
             locks = view["locks"] if self._name is None else [view | {"name": self._name}]
             self.tokens = {lock["name"]: integer(lock["fencing_token"]) for lock in locks}
             self.session_id = view["session"]
+        self._cluster_id = reply.response.headers["Cluster-Id"]
         namespace = self.transport.settings.namespace
         self.hold.grants = frozenset((namespace, self._kind, name, self.id, n) for name, n in self.tokens.items())
         self.hold.known_at = _clock.now()

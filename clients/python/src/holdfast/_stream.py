@@ -115,6 +115,9 @@ class Stream:
                 with decoding():
                     frames = parser.push(chunk)
                 for frame in frames:
+                    if replaced := self._transport.replaced.error(reply.response):
+                        self._transport.avoid(reply.endpoint)
+                        raise replaced
                     if frame.event == "error":
                         self._transport.avoid(reply.endpoint)
                         raise self._error(frame)

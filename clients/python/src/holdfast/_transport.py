@@ -17,6 +17,7 @@ from ._errors import (
     has_code,
 )
 from ._pool import Pool
+from ._replaced import ReplacedClusters
 from ._settings import Settings
 from ._wire import Call, Reply, path
 
@@ -43,6 +44,7 @@ class Transport:
         self.crash: BaseException | None = None
         """The error during which the client was closed."""
         self.is_closing = False
+        self.replaced = ReplacedClusters()
         self._pools: dict[asyncio.AbstractEventLoop, Pool] = {}
         self.current = 0
         """The endpoint at which calls start."""
@@ -129,7 +131,8 @@ class _Attempts:
             self.pool.clear()
         self._cancel_hedge()
         settings = self.transport.settings
-        task = self.pool.spawn(attempt(settings, self.pool, self.call, self.next, self._remaining_wait()))
+        replaced = self.transport.replaced
+        task = self.pool.spawn(attempt(settings, replaced, self.pool, self.call, self.next, self._remaining_wait()))
         if self.in_flight and not self.call.is_persistent:
             self.pool.hedges.add(task)
             task.add_done_callback(self.pool.hedges.discard)

@@ -10,11 +10,24 @@ from ._wire import decode_value, integer
 
 @dataclass(frozen=True)
 class Guard:
-    """Makes a write take effect only while a lock or election is held with this fencing token."""
+    """Makes a write take effect only while a lock or election is held with this fencing token.
+
+    One that a lock provides also names the cluster that granted it, even after it was copied or pickled.
+    """
 
     name: str
     token: int
     kind: Literal["lock", "election"] = "lock"
+
+
+def granted_by(guard: Guard, cluster: str) -> Guard:
+    """Records the cluster of a guard. It is not a field, so that equality, `repr` and `asdict` leave it out."""
+    object.__setattr__(guard, "_cluster", cluster)
+    return guard
+
+
+def cluster_of(guard: Guard) -> str | None:
+    return getattr(guard, "_cluster", None)
 
 
 @dataclass(frozen=True)

@@ -4,7 +4,7 @@ import secrets
 from typing import Any
 from urllib.parse import quote
 
-from ._values import Guard
+from ._values import Guard, cluster_of
 from ._wire import Call, header
 
 
@@ -28,4 +28,6 @@ def write(
     if guard is not None:
         subject = quote(header(f"{guard.kind}={guard.name};")[:-1], safe="/:=")
         headers["Holdfast-Guard"] = f"{subject}; token={guard.token:d}"
+        if cluster := cluster_of(guard):
+            headers["Guard-Cluster"] = cluster
     return Call(method, target, "key", {name: header(value) for name, value in headers.items()}, body)
