@@ -171,6 +171,7 @@ func (a acquisition) hold(caller context.Context, c *claim) error {
 	if c.scoped {
 		c.work = c.newWorkContext(caller)
 	}
+	c.forgetGrant = a.grants.record(c.entries, c.clusterID)
 	go c.supervise()
 	return nil
 }
@@ -210,6 +211,7 @@ func (a acquisition) awaitGrant(ctx context.Context, c *claim) error {
 			return err
 		}
 		if c.entries = a.entries(view); view.State == "held" && c.entries != nil {
+			c.clusterID = reply.clusterID()
 			return nil
 		}
 		if view.State != "queued" || !mayStayQueued {

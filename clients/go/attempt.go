@@ -86,6 +86,7 @@ func (t *transport) attempt(ctx context.Context, r *request, endpoint int, arriv
 	if strings.Contains(r.path, "%") {
 		wire.Header.Set("Holdfast-Path", r.path) // in case a proxy decodes the path
 	}
+	t.replaced.addTo(wire.Header)
 	if token := t.token(base); token != "" {
 		wire.Header.Set("Authorization", "Bearer "+token)
 	}
@@ -97,6 +98,12 @@ func (t *transport) attempt(ctx context.Context, r *request, endpoint int, arriv
 	reply, err := t.endpoints[endpoint].pool.RoundTrip(wire)
 	if err == nil {
 		result.status, result.header = reply.StatusCode, reply.Header
+		t.replaced.learn(result)
+		// The body of a 503 may say that the request was not executed.
+		if err := t.replaced.check(result); err != nil && result.status != http.StatusServiceUnavailable {
+			reply.Body.Close()
+			return discarded(base, err)
+		}
 		isStream := r.stream && result.status == http.StatusOK && result.clusterID() != ""
 		if isStream && detach() {
 			result.stream, result.hangUp = reply.Body, hangUp
@@ -126,8 +133,17 @@ func (t *transport) attempt(ctx context.Context, r *request, endpoint int, arriv
 		}
 	}
 	o := classify(result, base)
+	isRefused := o.retry && o.err.Cause == "cluster-replaced" && o.err.Applied == AppliedNo
+	if err := t.replaced.check(result); err != nil && !isRefused {
+		return discarded(base, err)
+	}
 	o.uncertain = o.uncertain || connections.Load() > 1
 	return o
+}
+
+// discarded returns the outcome of an attempt whose response counts as none.
+func discarded(endpoint string, why error) outcome {
+	return outcome{err: &Error{cause: fmt.Errorf("%s: %w", endpoint, why)}, retry: true, uncertain: true}
 }
 
 // isTLSFault reports whether a connection has failed because of the client's settings.

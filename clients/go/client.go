@@ -74,6 +74,7 @@ func New(config Config) (*Client, error) {
 		timeout:        cmp.Or(config.Timeout, 30*time.Second),
 		logger:         config.Logger,
 		now:            leaseClock,
+		grants:         grants{clusters: map[grantKey][]string{}},
 	}
 	t.renewer = &renewer{transport: t, sessions: map[*Session]*renewal{}}
 	var urls []string
@@ -119,6 +120,8 @@ type transport struct {
 	closeOnce sync.Once
 	closers   sync.Map
 	wants     wants
+	grants    grants
+	replaced  replacedClusters
 	renewer   *renewer
 }
 

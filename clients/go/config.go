@@ -75,13 +75,18 @@ func IfRevision(revision uint64) WriteOption {
 	return header("If-Match", fmt.Sprintf(`"%d"`, revision))
 }
 
-// Fenced writes only while the guard holds. Otherwise the write fails with [ErrStaleToken].
+// Fenced writes only while the guard holds. Otherwise the write fails with [ErrStaleToken]. If the same client has
+// acquired that lock and has not released it yet, an unrelated cluster that has issued the same token rejects it too.
 func Fenced(guard Guard) WriteOption {
 	kind := "lock"
 	if guard.Election {
 		kind = "election"
 	}
-	return header("Holdfast-Guard", fmt.Sprintf("%s=%s; token=%d", kind, strings.ReplaceAll(url.PathEscape(guard.Name), "%2F", "/"), guard.Token))
+	setHeader := header("Holdfast-Guard", fmt.Sprintf("%s=%s; token=%d", kind, strings.ReplaceAll(url.PathEscape(guard.Name), "%2F", "/"), guard.Token))
+	return func(r *request) {
+		setHeader(r)
+		r.guard = guard
+	}
 }
 
 // ContentType sets the media type of a put. The default is application/octet-stream.
@@ -168,7 +173,7 @@ func (c *Client) List(ctx context.Context, prefix string, options ...ReadOption)
 
 // Put writes a key, and returns its new ModRevision.
 func (c *Client) Put(ctx context.Context, key string, value []byte, options ...WriteOption) (uint64, error) {
-	reply, err := c.call(ctx, write(http.MethodPut, c.keyPath(key), value, options))
+	reply, err := c.call(ctx, c.withGuardCluster(write(http.MethodPut, c.keyPath(key), value, options)))
 	if err != nil {
 		return 0, err
 	}
@@ -177,7 +182,7 @@ func (c *Client) Put(ctx context.Context, key string, value []byte, options ...W
 
 // Delete deletes a key. A key that does not exist is not an error.
 func (c *Client) Delete(ctx context.Context, key string, options ...WriteOption) error {
-	r := write(http.MethodDelete, c.keyPath(key), nil, options)
+	r := c.withGuardCluster(write(http.MethodDelete, c.keyPath(key), nil, options))
 	if r.query.Has("session") {
 		return invalid("Ephemeral applies only to a put")
 	}

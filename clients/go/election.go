@@ -32,7 +32,8 @@ func (l *Leadership) Guard() Guard {
 // it fails with [ErrStaleToken].
 func (l *Leadership) Publish(ctx context.Context, value []byte) error {
 	path := l.client.path("elections", l.Guard().Name, "value")
-	_, err := l.client.call(ctx, write(http.MethodPut, path, value, []WriteOption{Fenced(l.Guard())}))
+	options := []WriteOption{Fenced(l.Guard()), header(guardClusterHeader, l.clusterID)}
+	_, err := l.client.call(ctx, write(http.MethodPut, path, value, options))
 	return err
 }
 

@@ -114,6 +114,8 @@ type claim struct {
 	ownsSession bool
 	mayExist    bool // whether a request may have created it on the server
 	entries     []listedClaim
+	clusterID   string // of the response that granted it
+	forgetGrant func()
 	ctx         leaseContext
 	untrack     func(cause error)
 	work        workContext // only for WithLock
@@ -135,7 +137,10 @@ func (c *claim) Session() *Session { return c.session }
 
 // Release cancels the context, and then releases the claim. Call it after a loss too. If it fails, the
 // claim ends when its own session expires, or the client keeps trying while a shared session lives.
-func (c *claim) Release() error { return c.end(c.session.transport.timeout) }
+func (c *claim) Release() error {
+	defer c.forgetGrant()
+	return c.end(c.session.transport.timeout)
+}
 
 func (c *claim) end(timeout time.Duration) error {
 	c.untrack(ErrReleased)
@@ -179,6 +184,11 @@ func (c *claim) supervise() {
 	c.tellWork()
 	c.client.wants.remove(c.want)
 	switch cause := context.Cause(c.ctx); cause {
+	case ErrReleased, ErrClosed:
+		// The holder of a handle need not release it after closing its session.
+		if !c.scoped {
+			c.forgetGrant()
+		}
 	case ErrRevoked:
 		c.forget()
 		if c.ownsSession {
@@ -195,7 +205,7 @@ func (c *claim) supervise() {
 		select {
 		case <-c.ended:
 		case <-time.After(grace):
-			_ = c.Release() // after a failure, the claim expires or the session keeps trying
+			_ = c.end(c.session.transport.timeout) // after a failure, the claim expires or the session keeps trying
 		}
 	}
 }

@@ -31,6 +31,7 @@ type request struct {
 	query        url.Values
 	header       map[string]string
 	body         []byte
+	guard        Guard // that of its header, if it has one
 	stream       bool
 	err          error // why the request must not be sent
 

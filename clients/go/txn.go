@@ -92,7 +92,7 @@ func (c *Client) Txn(ctx context.Context, txn Txn, options ...WriteOption) (TxnR
 	if err != nil {
 		return TxnResult{}, err
 	}
-	r := write(http.MethodPost, c.path("txn"), body, append([]WriteOption{ContentType("application/json")}, options...))
+	r := c.withGuardCluster(write(http.MethodPost, c.path("txn"), body, append([]WriteOption{ContentType("application/json")}, options...)))
 	if r.query.Has("session") {
 		return TxnResult{}, invalid("Ephemeral applies only to a put")
 	}

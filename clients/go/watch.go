@@ -171,6 +171,9 @@ func (w *watch) read(ctx context.Context, reply *response, deliver func(Event) b
 		} else if err != nil {
 			return fmt.Errorf("%w: %v", errInterrupted, err)
 		}
+		if err := w.replaced.check(reply); err != nil {
+			return fmt.Errorf("%w: %v", errInterrupted, err)
+		}
 		if f.event == "error" {
 			return w.ended(f)
 		}
