@@ -46,7 +46,10 @@ function inBlock(command, signal, block) {
     : client.withLock(command.lock, options, block);
 }
 
-function guardOf({ lock, token }) {
+function guardOf({ lock, token, from_handle: isFromHandle }) {
+  if (isFromHandle) {
+    return locks.get(lock).guard;
+  }
   return lock ? { lock, token } : undefined;
 }
 

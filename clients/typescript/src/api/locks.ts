@@ -72,7 +72,7 @@ export type Guard =
 export interface Grant extends AsyncDisposable {
   /** The fencing token. Send it to every resource that the lock protects. For a set, that of its first lock. */
   readonly token: number;
-  /** For a write to Holdfast. After a loss, such a write is not sent. */
+  /** For a write to Holdfast. After a loss, such a write is not sent, and an unrelated cluster rejects it. */
   readonly guard: Guard;
   /** Aborts with a `LockLostError` when it is lost or released. */
   readonly signal: AbortSignal;

@@ -15,7 +15,7 @@ export const WRITE_OPTIONS = { signal: "signal", guard: "object", message: "text
 
 const claimsByGuard = new WeakMap<Guard, Claim>();
 
-/** Makes writes with this guard check the claim first. A copy of it is only a fencing token. */
+/** Makes writes with this guard check the claim first, and name its cluster (C20). A copy of it is only a fencing token. */
 export function bindGuard(guard: Guard, claim: Claim): Guard {
   claimsByGuard.set(Object.freeze(guard), claim);
   return guard;
@@ -42,6 +42,7 @@ export async function sendWrite(
     // Node sends each character of a header as one byte.
     "idempotency-key": Buffer.from(options.idempotencyKey ?? randomUUID()).toString("latin1"),
     "holdfast-guard": guard && guardHeader(guard),
+    "guard-cluster": claim?.terms.cluster,
   };
   const query = { ...request.query, message: options.message };
   try {

@@ -214,6 +214,13 @@ export class Call {
   #onReply(attempt: Attempt, reply: Reply): void {
     const isSuccess = reply.status < 300 && reply.headers["cluster-id"] !== undefined;
     const problem = isSuccess ? undefined : problemOf(reply);
+    const replaced = this.#transport.replaced.find(reply.headers);
+    const isRefused = problem?.cause === "cluster-replaced" && problem.applied === "no";
+    if (replaced !== undefined && !isRefused) {
+      const message = `the response is from cluster ${replaced}, which has been replaced`;
+      this.#onFailure(attempt, { message, isPermanent: false });
+      return;
+    }
     if (!isSuccess && problem === undefined) {
       this.#onForeignReply(attempt, reply.status);
       return;

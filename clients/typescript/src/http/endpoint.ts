@@ -7,6 +7,7 @@ import { now } from "../clock.js";
 import { describe } from "../errors.js";
 import { agentFor, type ConnectionSettings, type RequestOptions } from "./agents.js";
 import { hostOf } from "./proxy.js";
+import type { ReplacedClusters } from "./replaced.js";
 
 const CONNECTION_ERRORS = ["ECONNRESET", "EPIPE", "ETIMEDOUT"];
 
@@ -59,8 +60,10 @@ export class Endpoint {
   readonly #settings: EndpointSettings;
   readonly #isSecure: boolean;
   readonly #agent: http.Agent;
+  readonly #replaced: ReplacedClusters;
 
-  constructor(settings: EndpointSettings) {
+  constructor(settings: EndpointSettings, replaced: ReplacedClusters) {
+    this.#replaced = replaced;
     this.#settings = settings;
     this.#isSecure = settings.url.protocol === "https:";
     this.#agent = agentFor(settings);
@@ -124,6 +127,7 @@ export class Endpoint {
       }
     });
     outgoing.on("response", (stream) => {
+      this.#replaced.learn(stream.headers);
       const head = {
         status: stream.statusCode ?? 0,
         headers: stream.headers,
@@ -165,6 +169,7 @@ export class Endpoint {
       ...(request.json && { "content-type": "application/json" }),
       // A proxy that decodes the path could otherwise turn this into another request.
       "holdfast-path": request.path.includes("%") ? request.path : undefined,
+      "replaced-clusters": this.#replaced.header,
     };
     const options: RequestOptions = {
       agent: this.#agent,

@@ -51,13 +51,16 @@ export async function* follow(
   const silenceMs = Math.max(transport.settings.attemptTimeoutMs, SILENCE_MIN_MS);
   let reply = await transport.send(request(), options);
   for (;;) {
-    const { stream, endpoint, sentAt } = reply;
+    const { stream, headers, endpoint, sentAt } = reply;
     const stopListening = onAbort(options.signals, () => stream.destroy());
     try {
       throwIfAborted(options.signals);
       yield { type: "connected", id: undefined, data: undefined };
       for await (const event of parseEvents(readChunks(stream, silenceMs, options))) {
         throwIfAborted(options.signals);
+        if (transport.replaced.find(headers) !== undefined) {
+          break;
+        }
         if (event.type === "error") {
           throwUnlessResumable(event.data as Problem);
           break;

@@ -2,6 +2,7 @@ import { Limiter } from "../limiter.js";
 import type { Settings } from "../settings.js";
 import { Call, type Policy } from "./call.js";
 import { Endpoint, type Reply, type Request } from "./endpoint.js";
+import { ReplacedClusters } from "./replaced.js";
 
 /** Each kind of call has its own limit, so that none holds up the work of a holder or its release. */
 export type Lane = keyof Transport["lanes"];
@@ -17,6 +18,7 @@ export class Transport {
     claims: new Limiter(64),
     deletions: new Limiter(32),
   };
+  readonly replaced = new ReplacedClusters();
   /** The number of calls under way. */
   calls = 0;
   /** Called when a response comes from another cluster than the one before. */
@@ -25,7 +27,7 @@ export class Transport {
 
   constructor(settings: Settings) {
     this.settings = settings;
-    this.endpoints = settings.endpoints.map((endpoint) => new Endpoint(endpoint));
+    this.endpoints = settings.endpoints.map((endpoint) => new Endpoint(endpoint, this.replaced));
     this.current = this.after(undefined);
   }
 

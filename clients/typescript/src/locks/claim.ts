@@ -26,6 +26,8 @@ export interface GrantTerms {
   path: string;
   target: Target;
   tokens: ReadonlyMap<string, number>;
+  /** The cluster whose response has granted it. */
+  cluster: string | undefined;
   /** The time at which the client learned of it. */
   grantedAt: number;
 }

@@ -6,6 +6,7 @@ import { now, settledBy } from "../clock.js";
 import { hasCode, HoldfastError, LockLostError, SessionEndedError } from "../errors.js";
 import { HEDGE_MS, type Policy } from "../http/call.js";
 import type { Reply } from "../http/endpoint.js";
+import { clusterOf } from "../http/replaced.js";
 import { bodyOf } from "../http/replies.js";
 import type { Transport } from "../http/transport.js";
 import type { Schemas } from "../schemas.js";
@@ -56,6 +57,8 @@ export class ClaimRequest {
   readonly #id = randomUUID();
   readonly #path: string;
   #mayExist = false;
+  /** The cluster of the last response, which in the end is the grant. */
+  #cluster: string | undefined;
   /** Renews the session that the claim has created, once the claim has been queued without an open request. */
   #queuedLease: Lease | undefined;
 
@@ -87,7 +90,8 @@ export class ClaimRequest {
     const { target, caller, ttlMs } = this.#plan;
     const firstSentAt = now();
     const { view, needsHold } = await this.#putWithHold();
-    const terms = { id: this.#id, path: this.#path, target, tokens: tokensOf(target, view), grantedAt: now() };
+    const tokens = tokensOf(target, view);
+    const terms = { id: this.#id, path: this.#path, target, tokens, cluster: this.#cluster, grantedAt: now() };
     if (needsHold) {
       const request = { method: "POST", path: `${this.#path}/hold`, json: () => this.#holdField() } as const;
       await this.#transport.send(request, { signals: this.#signals, hedgeMs: HEDGE_MS });
@@ -210,6 +214,7 @@ export class ClaimRequest {
         { ...policy, signals: this.#signals, hedgeMs: HEDGE_MS },
       );
       this.#mayExist = true;
+      this.#cluster = clusterOf(reply.headers);
       return reply;
     } catch (error) {
       const hasEnded = hasCode(error, "wait-timeout", "claim-ended");
