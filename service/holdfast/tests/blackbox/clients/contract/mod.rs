@@ -17,6 +17,7 @@ mod releasing;
 mod requests;
 mod settings;
 mod sharing;
+mod succession;
 mod waiting;
 mod watches;
 

@@ -24,6 +24,12 @@ pub(in crate::clients) enum Action {
     EditBody(fn(&mut Value)),
     /// Adds this line to the head of the response.
     AddHeader(String),
+    /// Makes the response that of another cluster.
+    AsCluster {
+        id: &'static str,
+        /// The value of `Cluster-Replaces`, which is absent if this is empty.
+        replaces: &'static str,
+    },
     /// Accepts a `CONNECT`, and connects it to this address.
     Tunnel(SocketAddr),
 }

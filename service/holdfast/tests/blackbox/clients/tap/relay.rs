@@ -151,6 +151,7 @@ impl<'a> Exchange<'a> {
             Some(Action::LoseResponse) => bail!("the rule loses the response"),
             Some(Action::HoldResponse) => self.wait_cleared().await?,
             Some(Action::AddHeader(line)) => head = head.replacen("\r\n", &format!("\r\n{line}\r\n"), 1),
+            Some(Action::AsCluster { id, replaces }) => head = as_cluster(&head, id, replaces)?,
             Some(Action::EditBody(edit)) if status < 300 => {
                 let mut json: Value = serde_json::from_str(&body)?;
                 edit(&mut json);
@@ -220,6 +221,13 @@ impl<'a> Exchange<'a> {
         self.state.rules.subscribe().wait_for(|rules| rules.generation != self.generation).await?;
         Ok(())
     }
+}
+
+fn as_cluster(head: &str, id: &str, replaces: &str) -> Result<String> {
+    let own = header(head, "Cluster-Id").context("a node names its cluster")?;
+    let predecessors =
+        if replaces.is_empty() { String::new() } else { format!("\r\nCluster-Replaces: {replaces}") };
+    Ok(head.replacen(&format!(": {own}\r\n"), &format!(": {id}{predecessors}\r\n"), 1))
 }
 
 async fn read_head(stream: &mut (impl AsyncBufRead + Unpin)) -> Result<String> {
