@@ -26,7 +26,7 @@ pub(super) struct SourceArgs {
     /// Label by which a rollout can select this consumer. Can be repeated
     #[arg(long, value_name = "KEY=VALUE", value_parser = label)]
     label: Vec<(String, String)>,
-    /// Start from the local state of a node, which works without a quorum
+    /// Use the local state of a node, which works without a quorum and on a standby. Releases only start from it
     #[arg(long)]
     stale: bool,
     /// Keep the last good config in this file, and start from it if the cluster does not respond within 2s

@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use super::health::Probation;
 use super::{ConfigError, ConfigSnapshot, ConfigSource};
 use crate::client::{ClientError, WatchError, WatchItem, millis};
-use crate::query::{Initial, WatchQuery};
+use crate::query::{Consistency, Initial, WatchQuery};
 use crate::releases::{Assignment, ConsumerReport};
 use crate::watch::Change;
 
@@ -295,11 +295,12 @@ impl Shared {
 
     async fn receive(self: Arc<Self>) {
         let mut probation = None;
+        let mut floor = 0;
         loop {
             let ended = if self.source.report.released {
                 Box::pin(self.follow_releases(&mut probation)).await
             } else {
-                Box::pin(self.follow_keys()).await
+                Box::pin(self.follow_keys(&mut floor)).await
             };
             let Err(error) = ended else { return };
             self.deliver_error(error.into());
@@ -359,26 +360,32 @@ impl Shared {
     }
 
     /// A compacted watch and a restored cluster are errors like any other: the next call reads the state again.
-    async fn follow_keys(&self) -> Result<(), ClientError> {
+    ///
+    /// A stale watch can reach a node that lags, so it delivers nothing below `floor`, the revision of the last config.
+    async fn follow_keys(&self, floor: &mut u64) -> Result<(), ClientError> {
         let ConfigSource {
             client, namespace, report: ConsumerReport { prefixes, once, .. }, is_stale, ..
         } = &self.source;
         if (*once || *is_stale) && self.report.borrow().sequence == 0 {
-            self.deliver(self.source.read(None).await?);
+            let snapshot = self.source.read(None).await?;
+            *floor = snapshot.revision;
+            self.deliver(snapshot);
         }
         if *once {
             return Ok(());
         }
         let prefix = if prefixes.iter().any(String::is_empty) { Vec::new() } else { prefixes.clone() };
+        let consistency = is_stale.then_some(Consistency::Stale);
         let mut watch = client.watch_config(
             namespace,
-            &WatchQuery { prefix, initial: Some(Initial::State), ..WatchQuery::default() },
+            &WatchQuery { prefix, initial: Some(Initial::State), consistency, ..WatchQuery::default() },
         );
         let mut items = BTreeMap::new();
         let mut revision = 0;
         let mut due = None;
         loop {
-            if due.take_if(|due| *due <= Instant::now()).is_some() {
+            if due.take_if(|due| *due <= Instant::now()).is_some() && (!is_stale || *floor <= revision) {
+                *floor = revision;
                 self.deliver(ConfigSnapshot::merge(prefixes, revision, items.values().cloned()));
             }
             let next = match due {
@@ -394,11 +401,11 @@ impl Shared {
                     (event.revision, event.changes, due.or_else(|| Some(Instant::now() + COALESCE_TIME)))
                 }
                 Ok(Ok(WatchItem::Progress(_))) | Err(_) => continue,
-                Ok(Err(
-                    WatchError::Compacted(problem)
-                    | WatchError::HistoryChanged(problem)
-                    | WatchError::Gone(problem),
-                )) => return Err(ClientError::Problem(problem)),
+                Ok(Err(WatchError::Compacted(problem))) => return Err(ClientError::Problem(problem)),
+                Ok(Err(WatchError::HistoryChanged(problem) | WatchError::Gone(problem))) => {
+                    *floor = 0;
+                    return Err(ClientError::Problem(problem));
+                }
                 Ok(Err(WatchError::Failed(error))) => return Err(error),
                 Ok(Err(WatchError::Ended)) => return Ok(()),
             };

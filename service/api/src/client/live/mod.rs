@@ -104,7 +104,7 @@ impl ConfigSource {
         self
     }
 
-    /// Starts from the local state of a node, which works without a quorum.
+    /// Uses the local state of a node, which works without a quorum and on a standby. Releases only start from it.
     pub const fn stale(mut self, stale: bool) -> Self {
         self.is_stale = stale;
         self

@@ -2,13 +2,14 @@
 
 use anyhow::{Context, Result, ensure};
 use holdfast_api::{ErrorCode, Problem};
-use holdfast_tests::harness::Scratch;
+use holdfast_tests::harness::{Binary, Polled, Scratch, poll};
 use reqwest::Method;
 use serde_json::{Value, json};
 
 use super::case::{during, soon};
-use super::{Action, ContractCase, at, for_each_client};
-use crate::clients::driver::Driver;
+use super::{Action, ContractCase, EVENT_TIMEOUT, at, for_each, for_each_client};
+use crate::clients::driver::{Driver, LOCK_RUN};
+use crate::clients::without_settings;
 
 const WATCHES: &str = "GET /watch";
 
@@ -162,6 +163,38 @@ async fn c18_a_gap_in_the_history_is_passed_on_to_the_program() -> Result<()> {
                 soon(case.driver.expect_error(json!({ "op": "next" }), code.as_str())).await?;
             }
         }
+        Ok(())
+    })
+    .await
+}
+
+#[tokio::test]
+#[ignore = "needs an outside program: make test-ecosystem"]
+async fn a_stale_sync_does_not_go_back_to_the_state_of_a_node_that_lags() -> Result<()> {
+    for_each(&[LOCK_RUN], async |case| {
+        while case.put("key", "v").await? <= 5 {}
+        let scratch = Scratch::new()?;
+        let log = scratch.path().join("log");
+        let mut sync = without_settings(Binary::locate()?.path());
+        sync.args(["config", "sync", "--stale", "--endpoint", &case.tap.url(0), &case.below("")]);
+        let _sync = sync.arg(scratch.path().join("files")).stderr(std::fs::File::create(&log)?).spawn()?;
+        let wait_logged = async |text: &str| {
+            poll(text, EVENT_TIMEOUT, async || match std::fs::read_to_string(&log) {
+                Ok(logged) if logged.contains(text) => Polled::Ready(logged),
+                other => Polled::NotYet(format!("{other:?}")),
+            })
+            .await
+        };
+        wait_logged("synced revision").await?;
+        case.tap.wait_success(WATCHES).await?;
+
+        stream(case, &[error(ErrorCode::RevisionCompacted)]).await?;
+        stream(case, &[state(case, "lagging", true)]).await?;
+        stream(case, &[change(case, "later", 1_000)]).await?;
+        case.tap.on(WATCHES, Action::Freeze);
+        case.tap.disconnect();
+        let logged = wait_logged("synced revision 1000 ").await?;
+        ensure!(!logged.contains("synced revision 5 "), "{logged}");
         Ok(())
     })
     .await

@@ -8,7 +8,7 @@ use holdfast_api::client::{Client, WatchItem};
 use holdfast_api::query::{Consistency, EventsQuery, ReadQuery};
 use holdfast_etcd_wire::{RangeRequest, RangeResponse};
 use holdfast_tests::harness::soak::is_too_slow;
-use holdfast_tests::harness::{Cluster, GrpcClient, NodeOptions, Polled, Shell, poll, soak};
+use holdfast_tests::harness::{Cluster, GrpcClient, NodeOptions, Polled, Scratch, Shell, poll, soak};
 
 use super::{flags, start, status, stores, wait_caught_up, wait_cause};
 use crate::recovery::{
@@ -59,6 +59,28 @@ async fn it_serves_stale_reads_and_watches_even_without_its_primary_and_nothing_
         .await?
         .error_for_status()?;
     standby.wait_metric_above(0, "holdfast_standby_lag_seconds", 1.0, TIMEOUT).await.map(drop)
+}
+
+#[tokio::test]
+async fn a_stale_sync_follows_it() -> Result<()> {
+    let primary = Cluster::start(1).await?;
+    let far = client(&primary)?;
+    put(&far, "app/color", "first").await?;
+    let standby = start(&primary.endpoints(), &[]).await?;
+    wait_value(&client(&standby)?, "app/color", "first").await?;
+    let scratch = Scratch::new()?;
+    let command = Shell::at(&standby.endpoints())?.command(&["config", "sync", "--stale", "app/"]);
+    let _sync = tokio::process::Command::from(command).arg(scratch.path()).kill_on_drop(true).spawn()?;
+    for value in ["first", "second", "third"] {
+        put(&far, "app/color", value).await?;
+        let synced =
+            poll(value, TIMEOUT, async || match std::fs::read_to_string(scratch.path().join("color")) {
+                Ok(found) if found == value => Polled::Ready(()),
+                other => Polled::NotYet(format!("{other:?}")),
+            });
+        synced.await?;
+    }
+    Ok(())
 }
 
 #[tokio::test]
