@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 use std::fs::File;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use holdfast_api::text;
@@ -14,10 +16,13 @@ use reqwest::Url;
 use rustls::{ClientConfig, RootCertStore};
 
 use crate::error::{STORE_REJECTED, cause};
+use crate::requests::Requests;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The time limit for sending a request and receiving the response's head, and for each later read.
 const READ_TIMEOUT: Duration = Duration::from_secs(60);
+/// The same for a part, which a slow store takes minutes to receive.
+const PART_TIMEOUT: Duration = Duration::from_secs(600);
 /// Retries of a request that failed for a temporary cause. They take about two seconds.
 const RETRIES: usize = 4;
 /// The largest CA bundle.
@@ -35,7 +40,10 @@ const CREDENTIAL_VARIABLES: [&str; 4] = [
 ///
 /// Unless the variables choose a checksum header, it also returns a client that sends one with each part. A bucket with
 /// Object Lock requires that header, and some stores reject it.
-pub(crate) async fn connect(bucket: &str) -> Result<(AmazonS3, Option<AmazonS3>), Fatal> {
+pub(crate) async fn connect(
+    bucket: &str,
+    is_exclusive: Arc<AtomicBool>,
+) -> Result<(AmazonS3, Option<AmazonS3>), Fatal> {
     let variables = variables().map_err(usage)?;
     // Backups are deleted one at a time, and not every store has DeleteObjects.
     let mut builder = AmazonS3Builder::new().with_disable_bulk_delete(true);
@@ -60,7 +68,10 @@ pub(crate) async fn connect(bucket: &str) -> Result<(AmazonS3, Option<AmazonS3>)
         // An `http://` endpoint is always the user's choice. Requests for web identity tokens stay on HTTPS.
         .with_allow_http(true)
         .with_retry(RetryConfig { max_retries: RETRIES, ..RetryConfig::default() })
-        .with_http_connector(Connector(tls(variables.get("AWS_CA_BUNDLE")).map_err(usage)?));
+        .with_http_connector(Connector {
+            tls: tls(variables.get("AWS_CA_BUNDLE")).map_err(usage)?,
+            is_exclusive,
+        });
     let invalid = |error| usage(format!("invalid AWS_* variables: {}", cause(&error).1));
     let client = builder.clone().build().map_err(invalid)?;
     let with_checksums = (!variables.contains_key("AWS_CHECKSUM_ALGORITHM")).then(|| {
@@ -146,17 +157,30 @@ fn public_roots(system: Vec<rustls::pki_types::CertificateDer<'static>>) -> Root
 
 /// Creates HTTP clients that use Holdfast's TLS provider.
 #[derive(Debug)]
-struct Connector(ClientConfig);
+struct Connector {
+    tls: ClientConfig,
+    is_exclusive: Arc<AtomicBool>,
+}
 
 impl HttpConnector for Connector {
     fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
+        Ok(HttpClient::new(Requests {
+            client: self.client(options, READ_TIMEOUT)?,
+            for_parts: self.client(options, PART_TIMEOUT)?,
+            is_exclusive: Arc::clone(&self.is_exclusive),
+        }))
+    }
+}
+
+impl Connector {
+    fn client(&self, options: &ClientOptions, read_timeout: Duration) -> object_store::Result<HttpClient> {
         let client = reqwest::Client::builder()
-            .tls_backend_preconfigured(self.0.clone())
+            .tls_backend_preconfigured(self.tls.clone())
             .https_only(options.get_config_value(&ClientConfigKey::AllowHttp).as_deref() != Some("true"))
             // A redirect would send the backup and the session token to another server.
             .redirect(reqwest::redirect::Policy::none())
             .connect_timeout(CONNECT_TIMEOUT)
-            .read_timeout(READ_TIMEOUT)
+            .read_timeout(read_timeout)
             .user_agent(concat!("holdfast/", env!("CARGO_PKG_VERSION")))
             .build();
         client

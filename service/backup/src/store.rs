@@ -1,6 +1,8 @@
 //! Reads, lists and prunes the backups in a bucket.
 
 use std::io::{self, Read};
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use futures_util::{StreamExt, TryStreamExt};
 use holdfast_runtime::exit::{ExitReason, Fatal};
@@ -19,6 +21,8 @@ pub struct Store {
     pub(crate) client: AmazonS3,
     /// The client for a bucket that requires checksum headers, unless `client` sends them.
     pub(crate) with_checksums: Option<AmazonS3>,
+    /// Makes both clients complete an upload only if its object does not exist.
+    pub(crate) is_exclusive: Arc<AtomicBool>,
     pub(crate) location: Location,
 }
 
@@ -39,8 +43,9 @@ impl Store {
     /// # Errors
     /// [`Fatal`] if a variable is invalid or there are no credentials.
     pub async fn open(location: Location) -> Result<Self, Fatal> {
-        let (client, with_checksums) = connect(&location.bucket).await?;
-        Ok(Self { client, with_checksums, location })
+        let is_exclusive = Arc::default();
+        let (client, with_checksums) = connect(&location.bucket, Arc::clone(&is_exclusive)).await?;
+        Ok(Self { client, with_checksums, is_exclusive, location })
     }
 
     /// Starts downloading the object, and returns its size too. The reader blocks, so it must be used outside the

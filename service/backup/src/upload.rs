@@ -5,24 +5,22 @@
 //! request, as a bucket with Object Lock does, or closes the connection before that response can be read, the upload
 //! starts again with checksum headers.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use futures_util::StreamExt;
 use holdfast_runtime::exit::{ExitReason, Fatal};
 use object_store::{MultipartUpload, ObjectStoreExt};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
+use crate::backlog::Backlog;
 use crate::checksum::Checksum;
 use crate::error::{cause, store_error};
 use crate::location::{BackupName, Location};
 use crate::store::Store;
 
-/// The size of each part but the last. S3 allows 10,000 parts.
-const PART_BYTES: usize = 8 << 20;
-/// The most bytes that wait while a part is being sent.
-const BUFFER_BYTES_MAX: usize = 64 << 20;
 /// The rate per second at which bytes are accepted while the store is slow. A node drops a client that stops reading.
 const TRICKLE_BYTES: f64 = 512.0 * 1024.0;
 /// The time limit for discarding the parts of a failed upload.
@@ -32,7 +30,9 @@ const ABORT_TIMEOUT: Duration = Duration::from_secs(5);
 pub struct Upload {
     store: Store,
     replace: bool,
-    buffer: BytesMut,
+    backlog: Backlog,
+    /// [`TRICKLE_BYTES`], except in tests.
+    pub(crate) trickle_bytes: f64,
     parts: Option<Box<dyn MultipartUpload>>,
     sending: Option<JoinHandle<object_store::Result<()>>>,
     /// The first part, until the store has accepted it.
@@ -50,10 +50,12 @@ impl Upload {
         if !store.location.is_folder() {
             Self::check_free(&store, replace).await?;
         }
+        store.is_exclusive.store(!replace, Ordering::Relaxed);
         Ok(Self {
             store,
             replace,
-            buffer: BytesMut::new(),
+            backlog: Backlog::new(std::env::temp_dir()),
+            trickle_bytes: TRICKLE_BYTES,
             parts: None,
             sending: None,
             first_part: None,
@@ -78,10 +80,10 @@ impl Upload {
     /// # Errors
     /// [`Fatal`] if an earlier part has failed.
     pub async fn write(&mut self, bytes: &[u8]) -> Result<(), Fatal> {
-        self.buffer.extend_from_slice(bytes);
-        while self.buffer.len() >= PART_BYTES {
-            let pause = Duration::from_secs_f64(bytes.len() as f64 / TRICKLE_BYTES);
-            let pause = if self.buffer.len() < BUFFER_BYTES_MAX { pause } else { Duration::MAX };
+        self.backlog.push(bytes);
+        while self.backlog.has_part() {
+            let pause = Duration::from_secs_f64(bytes.len() as f64 / self.trickle_bytes);
+            let pause = if self.backlog.is_full() { Duration::MAX } else { pause };
             let Ok(sent) = timeout(pause, self.wait_for_part()).await else { break };
             sent?;
             self.send_part().await?;
@@ -89,36 +91,40 @@ impl Upload {
         Ok(())
     }
 
-    /// Sends the remaining bytes, and completes the upload.
+    /// Sends the remaining bytes, and completes the upload. `written` describes all its bytes.
     ///
     /// # Errors
     /// [`Fatal`] if the store fails. Unless only its last response was lost, the destination is unchanged.
-    pub async fn finish(&mut self) -> Result<(), Fatal> {
+    pub async fn finish(&mut self, written: &Checksum) -> Result<(), Fatal> {
         self.wait_for_part().await?;
-        while !self.buffer.is_empty() {
+        while !self.backlog.is_empty() {
             self.send_part().await?;
             self.wait_for_part().await?;
         }
+        // This is all the protection in a store without conditional writes.
         Self::check_free(&self.store, self.replace).await?;
         let parts = self.parts.as_mut().expect("a backup is never empty");
-        parts.complete().await.map_err(|error| store_error(&error))?;
-        self.parts = None;
+        match parts.complete().await {
+            Ok(_) => self.parts = None,
+            Err(error) if !self.replace && matches!(cause(&error).0, Some(409 | 412)) => {
+                // After a lost response, the retry is rejected because of this upload's own object.
+                if !self.reads_back_as(written).await.unwrap_or(false) {
+                    return Err(already_exists());
+                }
+                self.abort().await;
+            }
+            Err(error) => return Err(store_error(&error)),
+        }
         Ok(())
     }
 
     /// Reads the finished object back. If it differs from `written` and has a generated name, it is deleted, so that
     /// it is not listed as a backup. Under another name it may be the backup of a concurrent writer.
     pub async fn verify(&self, written: &Checksum) -> Result<(), Fatal> {
-        let Store { client, location, .. } = &self.store;
-        let object = client.get(&location.path).await.map_err(|error| store_error(&error))?;
-        let mut chunks = object.into_stream();
-        let mut stored = Checksum::default();
-        while let Some(chunk) = chunks.next().await {
-            stored.update(&chunk.map_err(|error| store_error(&error))?);
-        }
-        if stored.sha256() == written.sha256() {
+        if self.reads_back_as(written).await? {
             return Ok(());
         }
+        let Store { client, location, .. } = &self.store;
         let is_generated = location.path.filename().and_then(BackupName::parse).is_some();
         let is_deleted = is_generated && client.delete(&location.path).await.is_ok();
         let outcome = if is_deleted { "it was deleted" } else { "do not rely on it" };
@@ -136,13 +142,22 @@ impl Upload {
         }
     }
 
+    async fn reads_back_as(&self, written: &Checksum) -> Result<bool, Fatal> {
+        let Store { client, location, .. } = &self.store;
+        let object = client.get(&location.path).await.map_err(|error| store_error(&error))?;
+        let mut chunks = object.into_stream();
+        let mut stored = Checksum::default();
+        while let Some(chunk) = chunks.next().await {
+            stored.update(&chunk.map_err(|error| store_error(&error))?);
+        }
+        Ok(stored.sha256() == written.sha256())
+    }
+
     async fn check_free(store: &Store, replace: bool) -> Result<(), Fatal> {
         // Unlike HEAD, GET has a body that names the cause of an error.
         match store.client.get(&store.location.path).await {
             Ok(_) if replace => Ok(()),
-            Ok(_) => {
-                Err(Fatal::new(ExitReason::Conflict, "the object already exists; use --force to replace it"))
-            }
+            Ok(_) => Err(already_exists()),
             Err(object_store::Error::NotFound { .. }) => Ok(()),
             Err(error) => Err(store_error(&error)),
         }
@@ -152,7 +167,9 @@ impl Upload {
         if std::mem::take(&mut self.must_restart) {
             self.abort().await;
         }
-        let part = self.buffer.split_to(PART_BYTES.min(self.buffer.len())).freeze();
+        let part = self.backlog.pop().map_err(|error| {
+            Fatal::new(ExitReason::Refused, format!("cannot read the temporary file: {error}"))
+        })?;
         let parts = match &mut self.parts {
             Some(parts) => parts,
             none => {
@@ -174,11 +191,15 @@ impl Upload {
             && sent.as_ref().is_err_and(|error| matches!(cause(error).0, Some(400) | None))
             && let Some(client) = self.store.with_checksums.take()
         {
-            self.buffer = BytesMut::from(&[&part[..], &self.buffer].concat()[..]);
+            self.backlog.put_back(part);
             self.store.client = client;
             self.must_restart = true;
             return Ok(());
         }
         sent.map_err(|error| store_error(&error))
     }
+}
+
+fn already_exists() -> Fatal {
+    Fatal::new(ExitReason::Conflict, "the object already exists; use --force to replace it")
 }

@@ -53,7 +53,7 @@ impl BackupSink {
                 keep_file(draft, written).map(|()| None).map_err(|error| not_written(&file, &error))
             }
             Self::Bucket(mut upload) => {
-                if let Err(error) = upload.finish().await {
+                if let Err(error) = upload.finish(written).await {
                     upload.abort().await;
                     return Err(failed("write", upload.location(), &error));
                 }

@@ -37,6 +37,7 @@ async fn backups_in_a_bucket_are_whole_or_absent() -> Result<()> {
     test.encryption().context("encryption")?;
     test.access().context("access")?;
     test.retention().context("retention")?;
+    Box::pin(test.race()).await.context("race")?;
     Box::pin(test.interruptions()).await.context("interruptions")?;
     Box::pin(test.dialects()).await.context("dialects")
 }
@@ -190,7 +191,9 @@ impl Fixture {
     async fn dialects(&self) -> Result<()> {
         let needs_checksums: fn(&str) -> bool =
             |head| head.starts_with("put ") && !head.contains("\nx-amz-checksum-sha256:");
-        let has_only_basics = |head: &str| head.contains("\nx-amz-checksum-") || head.contains("?delete");
+        let has_only_basics = |head: &str| {
+            ["\nx-amz-checksum-", "?delete", "\nif-none-match:"].iter().any(|text| head.contains(text))
+        };
         let args = ["backup", "s3://backups/dialects/", "--keep", "1"];
         for is_rejected in [needs_checksums, has_only_basics] {
             self.put("app/changed", 1)?;
@@ -202,6 +205,26 @@ impl Fixture {
         rejects(&self.with("AWS_ENDPOINT_URL", &url), FAILED, &args, "400 Bad Request")?;
         let uploads = String::from_utf8(self.server.request("GET", "?uploads=", &[])?)?;
         ensure!(!uploads.contains("<Upload>"), "parts were left: {uploads}");
+        Ok(())
+    }
+
+    /// Another backup is written after the last check for the object, and before the upload is completed.
+    async fn race(&self) -> Result<()> {
+        let args = ["backup", "s3://backups/raced"];
+        let rival = self.shell.clone();
+        let (send, summaries) = std::sync::mpsc::channel();
+        let overtake = move |head: &str| {
+            if head.starts_with("post ") && head.contains("uploadid=") {
+                let summary =
+                    rival.text(&["config", "put", "app/color", "blue"]).and_then(|_| rival.json(&args));
+                send.send(summary).expect("the test waits for the backup");
+            }
+            false
+        };
+        let (url, _proxy) = strict_proxy(self.server.http(), overtake).await?;
+        rejects(&self.with("AWS_ENDPOINT_URL", &url), CONFLICT, &args, "use --force")?;
+        let stored = hex::encode(Sha256::digest(self.server.request("GET", "/raced", &[])?));
+        ensure!(summaries.try_recv()??["sha256"] == stored, "the earlier backup was replaced");
         Ok(())
     }
 

@@ -208,7 +208,7 @@ async fn forward(
 /// Starts a proxy that responds with 400 to each request whose head, in lower case, `is_rejected`.
 pub(super) async fn strict_proxy(
     to: SocketAddr,
-    is_rejected: fn(&str) -> bool,
+    is_rejected: impl Fn(&str) -> bool + Clone + Send + 'static,
 ) -> Result<(String, JoinSet<()>)> {
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let mut task = JoinSet::new();
@@ -216,14 +216,14 @@ pub(super) async fn strict_proxy(
     task.spawn(async move {
         let mut connections = JoinSet::new();
         while let Ok((near, _)) = listener.accept().await {
-            connections.spawn(serve_strictly(near, to, is_rejected));
+            connections.spawn(serve_strictly(near, to, is_rejected.clone()));
         }
     });
     Ok((url, task))
 }
 
 /// Serves one request.
-async fn serve_strictly(near: TcpStream, to: SocketAddr, is_rejected: fn(&str) -> bool) -> Result<()> {
+async fn serve_strictly(near: TcpStream, to: SocketAddr, is_rejected: impl Fn(&str) -> bool) -> Result<()> {
     let mut near = BufReader::new(near);
     let mut head = String::new();
     while !head.ends_with("\r\n\r\n") {
@@ -232,12 +232,13 @@ async fn serve_strictly(near: TcpStream, to: SocketAddr, is_rejected: fn(&str) -
     let lower = head.to_lowercase();
     let length = lower.lines().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
     let mut body = vec![0; length.unwrap_or(0)];
+    let is_rejected = is_rejected(&lower);
     // Some stores reject a part by its headers, and close the connection while it is being sent.
-    if is_rejected(&lower) && lower.starts_with("put ") && !lower.contains("\nx-amz-checksum-") {
+    if is_rejected && lower.starts_with("put ") && !lower.contains("\nx-amz-checksum-") {
         return Ok(());
     }
     near.read_exact(&mut body).await?;
-    if is_rejected(&lower) {
+    if is_rejected {
         near.write_all(b"HTTP/1.1 400 Bad Request\r\nContent-Length: 0\r\nConnection: close\r\n\r\n").await?;
         return Ok(());
     }
