@@ -5,8 +5,8 @@ use holdfast_crds::cluster::ImageSpec;
 use holdfast_crds::{HoldfastBackup, names};
 use k8s_openapi::api::batch::v1::{Job, JobSpec};
 use k8s_openapi::api::core::v1::{
-    Container, EnvVar, KeyToPath, PersistentVolumeClaimVolumeSource, PodSpec, PodTemplateSpec,
-    ResourceRequirements, SecretVolumeSource, Volume, VolumeMount,
+    Container, EmptyDirVolumeSource, EnvVar, KeyToPath, PersistentVolumeClaimVolumeSource, PodSpec,
+    PodTemplateSpec, ResourceRequirements, SecretVolumeSource, Volume, VolumeMount,
 };
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use kube::api::ObjectMeta;
@@ -80,7 +80,10 @@ fn pod(backup: &HoldfastBackup, uid: &str, image: &ImageSpec, urls: &[String]) -
         ..PodSpec::default()
     };
     match &backup.spec.s3 {
-        Some(s3) => connect(&mut pod, s3),
+        Some(s3) => {
+            connect(&mut pod, s3);
+            mount_temporary_folder(&mut pod);
+        }
         None => mount_pvc(&mut pod, &backup.spec.claim_name),
     }
     if urls.iter().any(|url| is_tls(url)) {
@@ -152,6 +155,18 @@ fn container(command: Vec<String>, image: &ImageSpec, urls: &[String]) -> Contai
         volume_mounts: Some(vec![mount("keys", KEYS_PATH, true)]),
         ..Container::default()
     }
+}
+
+/// Gives an upload room for the data that waits for a slow store. The root file system is read-only.
+fn mount_temporary_folder(pod: &mut PodSpec) {
+    let name = "holdfast-tmp";
+    let volume = Volume {
+        name: name.to_owned(),
+        empty_dir: Some(EmptyDirVolumeSource::default()),
+        ..Volume::default()
+    };
+    pod.volumes.get_or_insert_default().push(volume);
+    pod.containers[0].volume_mounts.get_or_insert_default().push(mount(name, "/tmp", false));
 }
 
 fn mount_pvc(pod: &mut PodSpec, name: &str) {
@@ -281,6 +296,11 @@ mod tests {
         assert_eq!(container["env"].as_array().unwrap()[2..], expected);
         assert_eq!(pod["volumes"][1]["secret"]["secretName"], "ca");
         assert_eq!(container["volumeMounts"][1]["mountPath"], "/etc/holdfast/s3-ca");
+        assert_eq!(pod["volumes"][2], json!({"name": "holdfast-tmp", "emptyDir": {}}));
+        assert_eq!(
+            container["volumeMounts"][2],
+            json!({"name": "holdfast-tmp", "mountPath": "/tmp", "readOnly": false})
+        );
     }
 
     #[test]
