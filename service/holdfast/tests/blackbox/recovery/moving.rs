@@ -1,5 +1,7 @@
 //! The commands of `scaling.md` that split a cluster and move a namespace, as they are written.
 
+use std::process::Output;
+
 use anyhow::{Context, Result, ensure};
 use holdfast_api::ErrorCode;
 use holdfast_api::client::{Client, WriteOptions};
@@ -8,18 +10,42 @@ use holdfast_tests::harness::{Binary, Cluster, NodeOptions, Scratch, in_checkout
 
 use super::{Successor, client};
 
-/// Runs a shell block of a section, by its number.
+/// Runs a shell block of a section, by its number, which must succeed.
 async fn run_block(section: &str, number: usize, variables: &[(&str, &str)]) -> Result<()> {
+    let output = run_block_with("", section, number, variables).await?;
+    ensure!(output.status.success(), "{section}: {}", String::from_utf8_lossy(&output.stderr));
+    Ok(())
+}
+
+/// Runs a block as if it were pasted into a shell. The commands in `hook` precede each call of `holdfast`.
+async fn run_block_with(
+    hook: &str,
+    section: &str,
+    number: usize,
+    variables: &[(&str, &str)],
+) -> Result<Output> {
     let page = std::fs::read_to_string(in_checkout("docs/reference/scaling.md"))?;
     let text = page.split("\n### ").find(|text| text.starts_with(section)).context("no such section")?;
     let block = text.split("\n```sh\n").nth(number + 1).and_then(|rest| rest.split("\n```").next());
-    let script = format!("holdfast() {{ \"$HOLDFAST\" \"$@\"; }}\n{}", block.context("no such block")?);
+    let script =
+        format!("holdfast() {{ {hook}\n\"$HOLDFAST\" \"$@\"; }}\n{}", block.context("no such block")?);
     let scratch = Scratch::new()?;
     let mut command = tokio::process::Command::new("bash");
-    command.args(["-euo", "pipefail", "-c", &script]).current_dir(scratch.path()).kill_on_drop(true);
-    let output =
-        command.env("HOLDFAST", Binary::locate()?.path()).envs(variables.iter().copied()).output().await?;
-    ensure!(output.status.success(), "{script}: {}", String::from_utf8_lossy(&output.stderr));
+    command.args(["-c", &script]).current_dir(scratch.path()).kill_on_drop(true);
+    Ok(command.env("HOLDFAST", Binary::locate()?.path()).envs(variables.iter().copied()).output().await?)
+}
+
+/// Makes one command of a block fail, and checks that the block fails without calling another.
+async fn check_stops_at(step: &str, section: &str, number: usize, variables: &[(&str, &str)]) -> Result<()> {
+    let hook = format!("echo \"call $*\" >&2; case \"$*\" in '{step}'*) return 1;; esac");
+    let output = run_block_with(&hook, section, number, variables).await?;
+    let errors = String::from_utf8_lossy(&output.stderr);
+    let calls: Vec<_> = errors.lines().filter_map(|line| line.strip_prefix("call ")).collect();
+    let failed_at = calls
+        .iter()
+        .position(|call| call.starts_with(step))
+        .with_context(|| format!("no {step}: {errors}"))?;
+    ensure!(!output.status.success() && failed_at + 1 == calls.len(), "it went on after {step}: {errors}");
     Ok(())
 }
 
@@ -60,6 +86,43 @@ async fn a_namespace_moves_into_a_younger_cluster_with_rising_tokens() -> Result
     run_block("Move a namespace", 0, &[("SOURCE", &urls[0]), ("TARGET", &urls[1])]).await?;
 
     check_moved("shop", &source, &target, old_token).await
+}
+
+#[tokio::test]
+async fn a_move_stops_at_its_first_failure_and_loses_no_key() -> Result<()> {
+    let clusters = [Cluster::start(1).await?, Cluster::start(1).await?];
+    let source = client(&clusters[0])?;
+    let target = client(&clusters[1])?;
+    let urls = clusters.each_ref().map(|cluster| cluster.nodes()[0].api_url());
+    let variables = [("SOURCE", &*urls[0]), ("TARGET", &*urls[1])];
+    for (step, keeper) in [
+        ("namespace create", &source),
+        ("config export", &source),
+        ("config import", &source),
+        ("config rm", &source),
+        ("namespace delete", &target),
+        ("cluster status", &target),
+    ] {
+        fill(&source, "shop").await?;
+        check_stops_at(step, "Move a namespace", 0, &variables).await?;
+        ensure!(keeper.get_config("shop", "key", &ReadQuery::default()).await?.value.bytes == "new");
+    }
+
+    fill(&source, "shop").await?;
+    let late_write = r#"[ "$2" != import ] || "$HOLDFAST" config put late v -n shop --endpoint "$SOURCE""#;
+    ensure!(!run_block_with(late_write, "Move a namespace", 0, &variables).await?.status.success());
+    run_block("Move a namespace", 0, &variables).await?;
+    ensure!(target.get_config("shop", "late", &ReadQuery::default()).await?.value.bytes == "v");
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_split_stops_at_its_first_failure() -> Result<()> {
+    let cluster = Cluster::start(1).await?;
+    let url = cluster.nodes()[0].api_url();
+    let variables = [("SOURCE", &*url), ("TARGET", &*url), ("DATA_DIR", "data")];
+    check_stops_at("backup", "Split a cluster", 0, &variables).await?;
+    check_stops_at("config rm", "Split a cluster", 1, &variables).await
 }
 
 #[tokio::test]
