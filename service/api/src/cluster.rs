@@ -193,7 +193,8 @@ pub struct MemberProblem {
     pub id: NodeId,
     /// `disk`, `apply`, `commit` or `replication` for a stalled member; `certificate` for a failed TLS
     /// handshake; `clock` for a clock that differs from the responding node's, and `settings` for a flag that does;
-    /// `etcd` or `zookeeper` for a port that serves no client. Later versions may add causes.
+    /// `etcd` or `zookeeper` for a port that serves no client; `predecessor` for a replaced cluster that may still
+    /// serve. Later versions may add causes.
     pub cause: String,
     /// Human-readable description that follows the member's name.
     pub detail: String,
@@ -220,7 +221,7 @@ pub struct ClusterHealth {
     /// The problems that the responding node knows of.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub problems: Vec<MemberProblem>,
-    /// The retirement or the quiet period. Absent while the cluster has neither.
+    /// The retirement, the quiet period and the limit of TTLs. Absent while the cluster has none of them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub operating: Option<crate::operating::OperatingView>,
     /// The last entry of the responding node's log. Absent in the phase `serving`.
@@ -229,13 +230,27 @@ pub struct ClusterHealth {
     /// The progress of the responding node, if it is a standby. It then has no members and no leader.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub standby: Option<crate::operating::StandbyView>,
+    /// The clusters that this one has replaced, the newest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub predecessors: Vec<crate::succession::PredecessorView>,
+    /// The cluster that replaces this one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub successor: Option<crate::succession::SuccessorView>,
 }
 
 impl ClusterHealth {
     /// Creates a response from its fields.
     #[must_use]
     pub const fn new(status: crate::access::ClusterStatus, problems: Vec<MemberProblem>) -> Self {
-        Self { status, problems, operating: None, last_log: None, standby: None }
+        Self {
+            status,
+            problems,
+            operating: None,
+            last_log: None,
+            standby: None,
+            predecessors: Vec::new(),
+            successor: None,
+        }
     }
 }
 

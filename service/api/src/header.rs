@@ -32,6 +32,9 @@ pub const APPLIED_INDEX: &str = "Applied-Index";
 /// Response header: the Raft term of the last log entry included in a backup.
 pub const TERM: &str = "Term";
 
+/// Internal request header: the API address of the standby that asks for the log.
+pub const STANDBY_ADDRESS: &str = "Standby-Address";
+
 /// Request header: the id of the last event received. The stream resumes after that event.
 pub const LAST_EVENT_ID: &str = "Last-Event-ID";
 

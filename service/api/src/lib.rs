@@ -50,6 +50,7 @@ pub mod operating;
 pub mod duration;
 pub mod log_level;
 #[doc(hidden)]
+pub mod succession;
 pub mod terminal;
 
 mod open_enum;

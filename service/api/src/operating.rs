@@ -14,6 +14,9 @@ pub struct OperatingView {
     pub retired: bool,
     /// Rest of the quiet period, in which no session is created. 0 if there is none.
     pub quiet_remaining_ms: u64,
+    /// Limit of a new session's TTL plus lock delay. Absent if there is none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub max_ttl_ms: Option<u64>,
 }
 
 open_enum! {
@@ -21,10 +24,12 @@ open_enum! {
     OperatingChange {
         /// Freeze the cluster, so that a standby can take over.
         Retire = "retire",
-        /// End a retirement. If a standby was promoted, two clusters then grant the same locks.
+        /// End a retirement. A cluster that has a successor rejects it.
         Resume = "resume",
         /// End the quiet period. A holder from before the restore may still be working.
         EndQuietPeriod = "end-quiet-period",
+        /// Set the limit of TTLs to `max_ttl_ms`, or remove it without that field. Needs cluster level 6.
+        LimitTtl = "limit-ttl",
     }
 }
 
@@ -38,13 +43,17 @@ pub struct OperatingRequest {
     pub cluster_id: String,
     /// The change.
     pub change: OperatingChange,
+    /// For `limit-ttl`, the limit of a new session's TTL plus lock delay.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "schema", schema(minimum = 1_000, maximum = 2_592_000_000_u64))]
+    pub max_ttl_ms: Option<u64>,
 }
 
 impl OperatingRequest {
     /// Creates a request from its fields.
     #[must_use]
     pub const fn new(cluster_id: String, change: OperatingChange) -> Self {
-        Self { cluster_id, change }
+        Self { cluster_id, change, max_ttl_ms: None }
     }
 }
 
@@ -82,7 +91,8 @@ pub struct StandbyView {
     /// started with data of an unknown age.
     pub lag_ms: u64,
     /// Why it does not follow: `unreachable`, `denied`, `primary-too-old`, `no-quorum`, `other-cluster`, `diverged`,
-    /// `level-unsupported`, `encryption-key-missing`, `invalid-response`, `disk-full`, `state-differs` or `loading`.
+    /// `level-unsupported`, `encryption-key-missing`, `invalid-response`, `disk-full`, `state-differs`, `replaced`, `port-in-use` or
+    /// `loading`.
     /// Absent while it follows. Later versions may add causes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cause: Option<String>,

@@ -28,6 +28,12 @@ pub const CLUSTER_MEMBERS: &str = "/v1/cluster/members";
 pub const CLUSTER_ENCRYPTION: &str = "/v1/cluster/encryption";
 /// Path of the operating state.
 pub const CLUSTER_STATE: &str = "/v1/cluster/state";
+/// The cluster's predecessors and successor.
+pub const CLUSTER_SUCCESSION: &str = "/v1/cluster/succession";
+/// Makes a standby the successor of its primary.
+pub const CLUSTER_SWITCHOVER: &str = "/v1/cluster/switchover";
+/// Prepares a standby to be added to the cluster that it follows.
+pub const CLUSTER_JOIN: &str = "/v1/cluster/join";
 /// Path of the committed log, for standbys.
 pub const CLUSTER_LOG: &str = "/v1/cluster/log";
 /// Path of the state from which a standby follows the log.

@@ -9,6 +9,7 @@ use holdfast_api::cluster::{
 };
 use holdfast_api::gossip::{GossipNode, GossipView};
 use holdfast_api::operating::{OperatingView, StandbyView};
+use holdfast_api::succession::{PredecessorView, SuccessorView};
 use holdfast_api::terminal::printable;
 use holdfast_api::{ErrorCode, duration};
 use holdfast_runtime::exit::{ExitReason, Fatal};
@@ -164,18 +165,27 @@ enum Command {
     /// Freeze the cluster, so that a standby can take over
     ///
     /// Afterwards the cluster serves only stale reads, backups and its standbys. It renews no
-    /// session, so promote a standby before the TTLs run out.
+    /// session, so promote a standby before the TTLs run out. `holdfast standby switchover` does
+    /// both in one step.
     #[command(after_help = "Example:
   holdfast cluster retire --cluster-id 7f3a9c0e5b1d4e62a8c4f0b2d6e8a1c3")]
     Retire(operating::RetireArgs),
     /// End a retirement, or else the quiet period after a restore
     ///
-    /// Resume a retired cluster only if none of its standbys was promoted. End a quiet period only
+    /// A cluster that has handed over to a successor cannot be resumed. End a quiet period only
     /// if no holder of a lock from before the restore can still be working.
     #[command(after_help = "Examples:
   holdfast cluster resume
   holdfast cluster resume --cluster-id 7f3a9c0e5b1d4e62a8c4f0b2d6e8a1c3 --yes")]
     Resume(operating::ResumeArgs),
+    /// Show or set the longest TTL plus lock delay that a new session may have
+    ///
+    /// The quiet period after a recovery or a forced switch then lasts that long, and so also
+    /// covers the sessions that no copy has seen. Existing sessions stay.
+    #[command(after_help = "Examples:
+  holdfast cluster max-ttl 2m
+  holdfast cluster max-ttl none")]
+    MaxTtl(operating::MaxTtlArgs),
     /// Raise the revision permanently, and with it all later fencing tokens
     ///
     /// Use it before locks move here from another cluster: give a revision above that cluster's.
@@ -209,7 +219,17 @@ pub async fn run(args: ClusterArgs, target: ClientTarget) -> Result<(), Fatal> {
     }
     let output = target.output;
     let retries = target.retries();
-    let cluster = ClusterClient::new(target.into_endpoints());
+    let listed = ClusterClient::new(target.into_endpoints());
+    // The other commands name their cluster or their nodes, or compare all endpoints.
+    let is_for_active = !matches!(
+        command,
+        Command::Bootstrap { .. }
+            | Command::Health
+            | Command::SetAddress { .. }
+            | Command::Retire(_)
+            | Command::Resume(_)
+    );
+    let cluster = if is_for_active { listed.of_active_cluster().await? } else { listed };
     match command {
         Command::Bootstrap { cluster_id } => bootstrap(&cluster, cluster_id, output).await,
         Command::Status => status(&cluster, output).await,
@@ -232,6 +252,7 @@ pub async fn run(args: ClusterArgs, target: ClientTarget) -> Result<(), Fatal> {
         Command::Encryption(args) => encryption::run(&cluster, args, output).await,
         Command::Retire(args) => operating::retire(&cluster, args, output).await,
         Command::Resume(args) => operating::resume(&cluster, &args, output).await,
+        Command::MaxTtl(args) => operating::max_ttl(&cluster, &args, output).await,
         Command::RaiseRevision(args) => operating::raise_revision(&cluster, &args, output).await,
         Command::Rebuild { member } => rebuild(&cluster, &member, output).await,
     }
@@ -268,14 +289,19 @@ struct StatusOutput {
     /// Absent on a member.
     #[serde(skip_serializing_if = "Option::is_none")]
     standby: Option<StandbyView>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    predecessors: Vec<PredecessorView>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    successor: Option<SuccessorView>,
 }
 
 async fn status(cluster: &ClusterClient, output: Format) -> Result<(), Fatal> {
     let client = cluster.status_client();
     let (status, levels, health) =
         tokio::join!(cluster.status_with_health(), client.cluster_level(), client.cluster_health());
-    let (operating, standby) =
-        health.map(|health| (health.value.operating, health.value.standby)).unwrap_or_default();
+    let health = health.map(|health| health.value);
+    let (operating, standby, predecessors, successor) =
+        health.map(|it| (it.operating, it.standby, it.predecessors, it.successor)).unwrap_or_default();
     let ClusterStatus { cluster: view, access } = status?;
     let levels = levels.ok().map(|levels| levels.value).filter(|_| !view.members.is_empty());
     match (health::outage(&view), output) {
@@ -283,11 +309,15 @@ async fn status(cluster: &ClusterClient, output: Format) -> Result<(), Fatal> {
         (Some(outage), Format::Json | Format::Yaml) => output::warning(&outage),
         (None, _) => {}
     }
-    output::result(output, &StatusOutput { view, levels, access, operating, standby }, show_status)
+    output::result(
+        output,
+        &StatusOutput { view, levels, access, operating, standby, predecessors, successor },
+        show_status,
+    )
 }
 
 fn show_status(
-    StatusOutput { view, levels, access, operating, standby }: &StatusOutput,
+    StatusOutput { view, levels, access, operating, standby, predecessors, successor }: &StatusOutput,
 ) -> Result<(), Fatal> {
     let leader = match view.leader {
         Some(leader) => {
@@ -301,6 +331,14 @@ fn show_status(
     output::line(&format!("phase     {}, reported by {} ({})", word(&view.phase), view.name, view.node_id))?;
     if let Some(state) = operating.and_then(operating::describe) {
         output::line(&format!("state     {state}"))?;
+    }
+    if let Some(replaced) = predecessors.first() {
+        let how = if replaced.kept_sessions { "with its sessions" } else { "without its sessions" };
+        output::line(&format!("replaces  cluster {}, {how}", printable(&replaced.cluster_id)))?;
+    }
+    if let Some(successor) = successor {
+        let at = successor.api.as_ref().map(|api| format!(" at {api}")).unwrap_or_default();
+        output::line(&printable(&format!("successor cluster {}{at}", successor.cluster_id)))?;
     }
     if let Some(standby) = standby {
         output::line(&format!("standby   {}", standby::describe(standby)))?;
@@ -459,8 +497,8 @@ async fn add(
         ));
     }
     if joining.status_client().cluster_health().await.is_ok_and(|health| health.value.standby.is_some()) {
-        let why = format!("{} is a standby, which can never be a member", theirs.name);
-        let advice = "start a node without --standby-of on an empty data directory, then add that";
+        let why = format!("{} is a standby", theirs.name);
+        let advice = "add a node that runs without --standby-of, or after a switch, list this one in `holdfast standby switchover`";
         return Err(cluster.refused(ExitReason::Conflict, &what, &why, advice));
     }
     let mut progress = ProgressLine::start();

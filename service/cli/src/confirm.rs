@@ -5,6 +5,8 @@ use std::io::{IsTerminal as _, Write as _};
 use clap::Args;
 use holdfast_runtime::exit::{ExitReason, Fatal};
 
+use crate::output;
+
 /// Their shared flags.
 #[derive(Debug, Clone, Copy, Args)]
 pub(crate) struct ConfirmArgs {
@@ -29,14 +31,27 @@ pub(crate) fn is_interactive() -> bool {
 
 /// Says what will be lost, and fails unless the answer is yes.
 pub(crate) async fn ask(loss: &str) -> Result<(), Fatal> {
-    let question = format!("This will {loss}. It cannot be undone. Continue? [y/N] ");
-    let asking = tokio::task::spawn_blocking(move || {
-        std::io::stderr().write_all(question.as_bytes()).ok()?;
-        std::io::stdin().lines().next()?.ok()
-    });
-    let answer = asking.await.ok().flatten().unwrap_or_default();
-    if ["y", "yes"].contains(&answer.trim().to_lowercase().as_str()) {
-        return Ok(());
-    }
-    Err(Fatal::new(ExitReason::Usage, "not confirmed; nothing was changed; --yes skips the question"))
+    let statement = format!("This will {loss}. It cannot be undone.");
+    tokio::task::spawn_blocking(move || confirm(&statement)).await.unwrap_or_else(|_| Err(not_confirmed()))
+}
+
+/// Names a risk that earlier versions took without a word. On a terminal, it fails unless the answer is yes. A script only gets a
+/// warning, so that it keeps working. Blocks.
+///
+/// # Errors
+/// [`Fatal`] if the user declines.
+pub fn accept_risk(risk: &str, is_confirmed: bool) -> Result<(), Fatal> {
+    output::warning(risk);
+    if is_interactive() && !is_confirmed { confirm("") } else { Ok(()) }
+}
+
+fn confirm(statement: &str) -> Result<(), Fatal> {
+    let question = format!("{statement} Continue? [y/N] ");
+    let asked = std::io::stderr().write_all(question.trim_start().as_bytes()).ok();
+    let answer = asked.and_then(|()| std::io::stdin().lines().next()?.ok()).unwrap_or_default();
+    if ["y", "yes"].contains(&answer.trim().to_lowercase().as_str()) { Ok(()) } else { Err(not_confirmed()) }
+}
+
+fn not_confirmed() -> Fatal {
+    Fatal::new(ExitReason::Usage, "not confirmed; nothing was changed; --yes skips the question")
 }

@@ -34,9 +34,10 @@ struct HealthOutput {
 /// [`Fatal`] unless the cluster is healthy.
 pub(crate) async fn run(cluster: &ClusterClient, format: Format) -> Result<(), Fatal> {
     // A node reports the causes even without a quorum.
-    let client = cluster.status_client();
+    let active = cluster.of_active_cluster().await?;
+    let client = active.status_client();
     let (found, reported, rivals) =
-        tokio::join!(problems(cluster), client.cluster_health(), survey::rival_clusters(cluster));
+        tokio::join!(problems(&active), client.cluster_health(), survey::rival_clusters(cluster));
     let reported = reported.ok().map(|reported| reported.value);
     // With a member among the endpoints, the question is about its cluster.
     let standby = reported.as_ref().filter(|_| found.is_err() && client.endpoints().count() == 1);

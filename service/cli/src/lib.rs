@@ -3,7 +3,7 @@
 pub mod access;
 pub mod cluster;
 pub mod config;
-mod confirm;
+pub mod confirm;
 mod descendants;
 pub mod elect;
 mod encryption;
@@ -25,6 +25,7 @@ pub mod session;
 pub mod signal;
 pub mod standby;
 pub mod survey;
+pub mod switchover;
 pub mod target;
 mod warnings;
 pub mod zookeeper;

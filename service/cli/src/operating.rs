@@ -1,4 +1,4 @@
-//! `holdfast cluster retire`, `resume` and `raise-revision`, and the operating state in `cluster status`.
+//! `holdfast cluster retire`, `resume`, `max-ttl` and `raise-revision`, and the operating state in `cluster status`.
 
 use std::time::Duration;
 
@@ -6,9 +6,11 @@ use clap::Args;
 use holdfast_api::client::ClientError;
 use holdfast_api::cluster::ClusterHealth;
 use holdfast_api::operating::{OperatingChange, OperatingRequest, OperatingView, RaiseRevisionRequest};
+use holdfast_api::terminal::printable;
 use holdfast_api::{ErrorCode, duration};
 use holdfast_runtime::exit::{ExitReason, Fatal};
-use holdfast_types::limits::RAISED_REVISION_MAX;
+use holdfast_types::Revision;
+use holdfast_types::limits::{QUIET_MS_MAX, RAISED_REVISION_MAX};
 use tokio::time::Instant;
 
 use crate::membership::ClusterClient;
@@ -48,6 +50,49 @@ pub(crate) struct RaiseRevisionArgs {
     /// All later revisions and fencing tokens are above this one
     #[arg(value_name = "REV", value_parser = clap::value_parser!(u64).range(..=RAISED_REVISION_MAX))]
     revision: u64,
+    /// Do not ask on a terminal if the revision is ahead of the clock
+    #[arg(long, short)]
+    yes: bool,
+}
+
+/// The arguments of `holdfast cluster max-ttl`.
+#[derive(Debug, Args)]
+pub(crate) struct MaxTtlArgs {
+    /// Limit of a new session's TTL plus lock delay, such as 2m, or none [default: show the limit]
+    #[arg(value_name = "TIME", value_parser = ttl_limit)]
+    limit: Option<TtlLimit>,
+}
+
+/// A limit in milliseconds, or none.
+#[derive(Debug, Clone, Copy)]
+struct TtlLimit(Option<u64>);
+
+fn ttl_limit(text: &str) -> Result<TtlLimit, String> {
+    if text == "none" {
+        return Ok(TtlLimit(None));
+    }
+    let limit = duration::parse(text).map_err(|error| format!("expected none or a time: {error}"))?;
+    let ms = u64::try_from(limit.as_millis()).ok().filter(|ms| (1_000..=QUIET_MS_MAX).contains(ms));
+    ms.map(|ms| TtlLimit(Some(ms))).ok_or_else(|| "it must be between 1s and 30 days".to_owned())
+}
+
+pub(crate) async fn max_ttl(cluster: &ClusterClient, args: &MaxTtlArgs, format: Format) -> Result<(), Fatal> {
+    const WHAT: &str = "limit the TTLs";
+    let (cluster_id, health) = identify(cluster, WHAT).await?;
+    let mut state = health.operating.unwrap_or_default();
+    if let Some(TtlLimit(ms)) = args.limit {
+        let mut request = OperatingRequest::new(cluster_id, OperatingChange::LimitTtl);
+        request.max_ttl_ms = ms;
+        let changed = cluster.client().change_operating_state(&request).await;
+        state = changed.map_err(|error| cluster.failed(WHAT, &error))?.value;
+    }
+    output::result(format, &state, |state| match state.max_ttl_ms {
+        Some(ms) => output::line(&format!(
+            "a new session's TTL plus lock delay can be at most {}",
+            duration::brief(ms)
+        )),
+        None => output::line("TTLs have no limit"),
+    })
 }
 
 pub(crate) async fn retire(cluster: &ClusterClient, args: RetireArgs, format: Format) -> Result<(), Fatal> {
@@ -100,6 +145,15 @@ pub(crate) async fn resume(cluster: &ClusterClient, args: &ResumeArgs, format: F
     if found != cluster_id {
         let why = format!("the ID of this cluster is {found}; nothing was changed");
         return Err(cluster.refused(ExitReason::Usage, WHAT, &why, "check --cluster-id and --endpoint"));
+    }
+    if let Some(successor) = &health.successor {
+        let why = format!(
+            "it has handed over to cluster {}, and never serves again",
+            printable(&successor.cluster_id)
+        );
+        let advice =
+            "use that cluster; if it is lost, stop these members and run `holdfast recover` on one of them";
+        return Err(cluster.refused(ExitReason::Conflict, WHAT, &why, advice));
     }
     let state = health.operating.unwrap_or_default();
     // The status is that of one node, which may lag behind a retirement.
@@ -155,11 +209,19 @@ async fn confirm_no_successor(cluster: &ClusterClient, cluster_id: &str) -> Resu
 
 pub(crate) async fn raise_revision(
     cluster: &ClusterClient,
-    &RaiseRevisionArgs { revision }: &RaiseRevisionArgs,
+    &RaiseRevisionArgs { revision, yes }: &RaiseRevisionArgs,
     format: Format,
 ) -> Result<(), Fatal> {
     let what = format!("raise the revision to {revision}");
-    let (cluster_id, _) = identify(cluster, &what).await?;
+    let (cluster_id, health) = identify(cluster, &what).await?;
+    let is_ahead = Revision::by_clock(jiff::Timestamp::now().as_millisecond()).as_u64() < revision;
+    if is_ahead && health.status.cluster.revision < revision {
+        let risk = format!(
+            "this revision is ahead of the clock, so a restore of an earlier backup can repeat fencing tokens unless it gets \
+             a higher --min-revision than {revision}; take a new backup afterwards"
+        );
+        confirm::accept_risk(&risk, yes)?;
+    }
     let raised = cluster.client().raise_revision(&RaiseRevisionRequest::new(cluster_id, revision)).await;
     let revision = raised.map_err(|error| cluster.failed(&what, &error))?.revision.unwrap_or(revision);
     output::result(format, &serde_json::json!({ "revision": revision }), |_| {

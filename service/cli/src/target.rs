@@ -129,6 +129,11 @@ impl Endpoints {
         Ok(Self { listed: address.to_owned(), ..Self::new(builder, retries)? })
     }
 
+    /// Returns the same endpoints without retry warnings.
+    pub(crate) fn quietly(&self) -> Result<Self, Fatal> {
+        Self::new(self.builder.clone(), Retries { timeout: self.retries.timeout, warnings: None })
+    }
+
     /// Returns some of the endpoints.
     pub(crate) fn only(&self, urls: &[&str]) -> Result<Self, Fatal> {
         Self::new(self.builder.clone().endpoints(urls.iter().copied()), self.retries.clone())

@@ -14,6 +14,7 @@ use holdfast_node::service::{
     Account, Allowance, AllowanceKind, Api, Caller, Demand, Limit, Permit, Priority, SMALL_BYTES_MAX,
     Service, ServiceError,
 };
+use holdfast_runtime::serving::Work;
 use http::header::{AUTHORIZATION, CONTENT_TYPE, ORIGIN};
 use http::{HeaderMap, Request};
 use tokio::time::Instant;
@@ -62,7 +63,7 @@ impl Call {
         tokio::select! {
             biased;
             // Clients resume at another endpoint after this status, but give up a watch after `NO_LEADER`.
-            () = self.service().drain().retired() => Status::STOPPED,
+            _ = self.service().drain().refusal(Work::EtcdStream) => Status::STOPPED,
             status = self.copy_interrupted() => status,
         }
     }
@@ -72,10 +73,10 @@ impl Call {
         let drain = self.service().drain();
         tokio::select! {
             biased;
-            () = drain.closing() => Status::STOPPED,
+            _ = drain.refusal(Work::Request) => Status::STOPPED,
             () = self.connection.expiring.cancelled() => Status::STOPPED,
             error = self.service().credential_ended(&self.caller) => error.into(),
-            () = drain.behind(), if self.requires_leader => Status::NO_LEADER,
+            _ = drain.refusal(Work::Following), if self.requires_leader => Status::NO_LEADER,
             () = tokio::time::sleep_until(self.deadline.unwrap_or_else(Instant::now)), if self.deadline.is_some() => {
                 Status::DEADLINE_EXCEEDED
             }
@@ -304,6 +305,9 @@ fn check_available(service: &Service, connection: &Connection, headers: &HeaderM
     }
     let requires_leader = headers.get("hasleader").or_else(|| headers.get("grpc-metadata-hasleader"));
     let requires_leader = requires_leader.is_some_and(|value| value == "true");
+    if requires_leader && !service.drain().admits(Work::EtcdCall) {
+        return Err(Status::ELSEWHERE);
+    }
     if requires_leader && !service.has_leader() {
         return Err(Status::NO_LEADER);
     }

@@ -83,6 +83,8 @@ etcd_errors! {
     FUTURE_REVISION = OutOfRange "etcdserver: mvcc: required revision is a future revision",
     TTL_TOO_LARGE = OutOfRange "etcdserver: too large lease TTL",
     NO_LEADER = Unavailable "etcdserver: no leader",
+    // The Go client of etcd repeats even a write at its next endpoint after this text, which says that nothing was applied.
+    ELSEWHERE = Unavailable "there is no connection available",
     STOPPED = Unavailable "etcdserver: server stopped",
     TIMED_OUT = Unavailable "etcdserver: request timed out",
     NO_ELECTION_LEADER = Unknown "election: no leader",
@@ -123,9 +125,8 @@ impl From<ServiceError> for Status {
             ServiceError::Denied(_) => Self::DENIED,
             ServiceError::Unauthenticated(_) => Self::INVALID_TOKEN,
             ServiceError::DiskFull => Self::NO_SPACE,
-            ServiceError::NoLeader(_) | ServiceError::Standby | ServiceError::NotBootstrapped => {
-                Self::NO_LEADER
-            }
+            ServiceError::NoLeader(_) | ServiceError::NotBootstrapped => Self::NO_LEADER,
+            ServiceError::Standby => Self::ELSEWHERE,
             ServiceError::ShuttingDown(_) => Self::STOPPED,
             ServiceError::Overloaded(_) => Self::TOO_MANY_REQUESTS,
             ServiceError::DiskReserve => Self::NO_SPACE,
@@ -147,7 +148,9 @@ impl From<Rejection> for Status {
     fn from(rejection: Rejection) -> Self {
         let exhausted = |message: &dyn fmt::Display| Self::new(Code::ResourceExhausted, message);
         match rejection {
-            Rejection::NotFounded | Rejection::Retired => Self::NO_LEADER,
+            Rejection::NotFounded => Self::NO_LEADER,
+            Rejection::Retired => Self::ELSEWHERE,
+            Rejection::Succession(_) => Self::TTL_TOO_LARGE,
             Rejection::Quiet { remaining_ms } => {
                 Self::new(Code::Unavailable, describe_quiet_period(remaining_ms))
             }

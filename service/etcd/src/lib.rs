@@ -24,12 +24,12 @@ mod server;
 mod socket;
 mod watch;
 
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use holdfast_core::{NamespaceName, Revision};
 use holdfast_etcd_wire::ResponseHeader;
 use holdfast_node::config::EtcdConfig;
-use holdfast_node::front_end::ConnectionLimit;
+use holdfast_node::front_end::{ConnectionLimit, OfCluster};
 use holdfast_node::service::Service;
 use sha2::{Digest as _, Sha256};
 
@@ -41,8 +41,7 @@ pub struct EtcdApi {
     service: Arc<Service>,
     namespace: NamespaceName,
     connections: Arc<ConnectionLimit>,
-    /// Set at the first response after the node has a store.
-    cluster_id: OnceLock<u64>,
+    cluster_id: OfCluster<u64>,
     txn_ops_max: usize,
     write_bytes_max: usize,
     metrics: metrics::CallMetrics,
@@ -58,7 +57,7 @@ impl EtcdApi {
             service,
             namespace,
             connections,
-            cluster_id: OnceLock::new(),
+            cluster_id: OfCluster::default(),
             txn_ops_max,
             write_bytes_max,
             metrics: metrics::CallMetrics::new(),
@@ -67,14 +66,11 @@ impl EtcdApi {
 
     /// Returns an id that also changes with a restore, after which revisions mean something else.
     fn cluster_id(&self) -> Option<u64> {
-        if let Some(id) = self.cluster_id.get() {
-            return Some(*id);
-        }
-        let cluster = self.service.cluster_id()?;
-        let history = self.service.history_id().ok()?;
-        let digest = Sha256::new().chain_update(cluster).chain_update(history.to_be_bytes()).finalize();
-        let id = u64::from_be_bytes(*digest.first_chunk()?);
-        Some(*self.cluster_id.get_or_init(|| id))
+        self.cluster_id.get(&self.service, |cluster, lineage| {
+            let digest =
+                Sha256::new().chain_update(cluster).chain_update(lineage.history_id.to_be_bytes()).finalize();
+            u64::from_be_bytes(*digest.first_chunk().expect("a digest has 32 bytes"))
+        })
     }
 
     fn header(&self, revision: Revision) -> ResponseHeader {

@@ -3,6 +3,7 @@
 use futures_util::stream::{self, StreamExt as _};
 use holdfast_etcd_wire::{HealthCheckRequest, HealthCheckResponse};
 use holdfast_node::service::Service;
+use holdfast_runtime::serving::{Serving, Work};
 use http::Uri;
 use serde_json::json;
 
@@ -27,7 +28,9 @@ pub(crate) fn http(service: &Service, uri: &Uri) -> Option<Response> {
         service
             .unready_reasons()
             .pop()
-            .or_else(|| service.drain().is_retired().then(|| "the cluster is retired".to_owned()))
+            .or_else(|| {
+                (service.drain().serving() == Serving::Retired).then(|| "the cluster is retired".to_owned())
+            })
             .or_else(|| (!service.is_etcd_ready()).then(|| "the etcd API is not available yet".to_owned()))
             .or_else(|| service.agreement(holdfast_node::service::Api::Etcd)?.err())
     };
@@ -99,7 +102,7 @@ pub(crate) async fn grpc(
     let counted = connection.watch_health()?;
     let stopping = async move {
         let _counted = counted;
-        drain.closing().await;
+        drain.refusal(Work::Request).await;
         Ok(response(NOT_SERVING))
     };
     Ok(Reply::Many(stream::iter([Ok(response(status))]).chain(stream::once(stopping)).boxed()))

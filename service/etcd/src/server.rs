@@ -5,6 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_node::front_end::{Acceptor, Activity, PendingConnection};
+use holdfast_node::service::Service;
+use holdfast_runtime::serving::Work;
 use holdfast_runtime::tls::Stream;
 use http_body_util::BodyExt as _;
 use hyper::server::conn::http1;
@@ -87,7 +89,7 @@ impl EtcdApi {
                 () = stop.cancelled() => {}
                 () = connection.stays_anonymous(ANONYMOUS_TIMEOUT) => {}
                 () = tokio::time::sleep(CLOSE_TIMEOUT), if connection.is_overflow => {}
-                () = node.drain().closing(), if is_http2 => {}
+                () = sends_clients_away(&node), if is_http2 => {}
                 () = connection.certificate_expires(), if node.config().access_mode.is_enforced() => connection.expiring.cancel(),
             }
             stopping.cancel();
@@ -142,6 +144,14 @@ impl EtcdApi {
         }
         serving.as_mut().graceful_shutdown();
         serving.await
+    }
+}
+
+/// Resolves once a client should connect again, which behind a load balancer leads it to another node. A retired node still
+/// serves snapshots, so it leaves a new connection the time to ask for one.
+async fn sends_clients_away(node: &Service) {
+    if node.drain().refusal(Work::EtcdStream).await.admits(Work::Request) {
+        tokio::time::sleep(CLOSE_TIMEOUT).await;
     }
 }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use futures_util::future::LocalBoxFuture;
 use holdfast_etcd::EtcdApi;
 use holdfast_node::config::NodeConfig;
-use holdfast_node::{ListenError, Node, PeerListeners, listen};
+use holdfast_node::{ListenError, MemberListeners, Node, listen};
 use holdfast_rest::{App, Console, OpsPort};
 use holdfast_runtime::exit::{ExitReason, Fatal};
 use holdfast_zookeeper::ZookeeperApi;
@@ -17,8 +17,8 @@ pub struct Listeners {
     api: TcpListener,
     ops: TcpListener,
     etcd: Option<TcpListener>,
-    zookeeper: Option<TcpListener>,
-    peers: PeerListeners,
+    /// `None` with `--standby-of`.
+    of_member: Option<MemberListeners>,
 }
 
 impl Listeners {
@@ -28,8 +28,7 @@ impl Listeners {
             api: listen("api-addr", config.api_addr)?,
             ops: listen("ops-addr", config.ops_addr)?,
             etcd: config.etcd.as_ref().map(|etcd| listen("etcd-listen", etcd.addr)).transpose()?,
-            zookeeper: config.zookeeper.as_ref().map(|it| listen("zookeeper-listen", it.addr)).transpose()?,
-            peers: PeerListeners::bind(config)?,
+            of_member: config.standby.is_none().then(|| MemberListeners::bind(config)).transpose()?,
         })
     }
 }
@@ -43,14 +42,14 @@ pub fn start(listeners: Listeners, config: NodeConfig) -> LocalBoxFuture<'static
 }
 
 async fn start_node(listeners: Listeners, config: NodeConfig) -> Result<Node, Fatal> {
-    let Listeners { api, ops, etcd, zookeeper, peers } = listeners;
+    let Listeners { api, ops, etcd, of_member } = listeners;
     let stop = CancellationToken::new();
     // A start that fails closes the ops port.
     let starting = stop.clone().drop_guard();
     let ops = OpsPort::open(ops, config.hosts, stop.clone()).map_err(|error| {
         Fatal::new(ExitReason::ConsensusStopped, format!("cannot start the thread for the ops port: {error}"))
     })?;
-    let mut node = Node::start(config, peers, stop.clone()).await?;
+    let mut node = Node::start(config, of_member, stop.clone()).await?;
     let service = Arc::clone(node.service());
     let console = service.config().console.then(|| Console {
         routes: holdfast_console::routes(Arc::clone(&service)),
@@ -59,9 +58,14 @@ async fn start_node(listeners: Listeners, config: NodeConfig) -> Result<Node, Fa
     let app = App::new(Arc::clone(&service), console);
     // First, so that a client that has a response from the API also finds the metrics.
     node.spawn_front_end(ops.attach(&app));
-    if let Some((listener, config)) = zookeeper.zip(service.config().zookeeper.clone()) {
+    if let Some((listener, config)) = node.take_zookeeper_listener().zip(service.config().zookeeper.clone()) {
         let zookeeper = ZookeeperApi::new(Arc::clone(&service), config, app.connections());
-        node.spawn_front_end(zookeeper.serve(listener, stop.clone()));
+        let stop = stop.clone();
+        node.spawn_front_end(async move {
+            if let Some(Ok(listener)) = stop.run_until_cancelled(listener).await {
+                zookeeper.serve(listener, stop).await;
+            }
+        });
     }
     if let Some((listener, config)) = etcd.zip(service.config().etcd.clone()) {
         let etcd = EtcdApi::new(service, config, app.connections());

@@ -3,7 +3,7 @@
 use holdfast_core::domain::{Fault, Rejection, Success};
 use holdfast_core::{Revision, access};
 use holdfast_raft::{ProposeError, ReadError};
-use holdfast_runtime::drain::Drain;
+use holdfast_runtime::serving::Serving;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::auth::Denial;
@@ -135,6 +135,10 @@ pub enum ClusterRefusal {
     NodeLacksLevel,
     /// The node to add lacks an encryption key of the cluster.
     NodeLacksKey,
+    /// A check before a standby's takeover has failed.
+    SwitchRefused,
+    /// The successor in a handover has an invalid node id or address.
+    InvalidSuccessor,
 }
 
 impl ServiceError {
@@ -174,11 +178,17 @@ impl ServiceError {
         Self::OutcomeUnknown { detail: detail.into(), replayable }
     }
 
-    pub(crate) fn closed(drain: &Drain) -> Self {
-        let detail = match (drain.is_removed(), drain.is_withdrawn()) {
-            (true, _) => REMOVED,
-            (false, true) => WITHDRAWN,
-            (false, false) => return Self::shutting_down(),
+    /// Returns the error of a node whose state admits no request.
+    pub(crate) fn closed(state: Serving) -> Self {
+        let detail = match state {
+            Serving::Removed => REMOVED,
+            Serving::Withdrawn => WITHDRAWN,
+            Serving::Member
+            | Serving::Standby
+            | Serving::Stalled
+            | Serving::Isolated
+            | Serving::Retired
+            | Serving::Closing => SHUTTING_DOWN,
         };
         Self::ShuttingDown(detail.to_owned())
     }

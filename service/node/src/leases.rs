@@ -354,6 +354,8 @@ impl Leases {
 
     /// Proposes the expiries that are due, while this node leads. Runs for the life of the node.
     pub(crate) async fn expire(self, handle: Handle) {
+        // On a former standby, this begins long after the node.
+        *self.inner.next_reading.lock() = Instant::now();
         tokio::join!(self.watch_clock(), self.propose_expiries(handle));
     }
 

@@ -15,11 +15,14 @@ mod meter;
 pub mod metrics;
 mod node;
 mod pacing;
+mod ports;
 mod ready;
 pub mod service;
+mod serving;
 mod standby;
 mod waits;
 mod warnings;
 pub mod watch;
 
-pub use node::{ListenError, Node, PeerListeners, damage_advice, data_refused, listen, open_failed};
+pub use node::{Node, NodeEnd, damage_advice, data_refused, open_failed};
+pub use ports::{ListenError, MemberListeners, listen};

@@ -5,7 +5,6 @@
 //!        peers ◄───────┘ └──► Handle ─► Service, gossip
 //! ```
 
-use std::net::SocketAddr;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::sync::Arc;
@@ -21,12 +20,12 @@ use holdfast_runtime::drain::{DrainControl, DrainStage, drain};
 use holdfast_runtime::exit::{ExitReason, Fatal};
 use holdfast_runtime::keys;
 use holdfast_runtime::tls::Tls;
-use holdfast_storage::data_dir::{DataDir, ExpectedIdentity, OpenError};
+use holdfast_storage::data_dir::{DataDir, ExpectedIdentity, OpenError, StandbyMarker};
 use holdfast_storage::encryption::Keys;
 use holdfast_storage::record::FailureKind;
 use holdfast_storage::space::{DiskSize, Fullness, Space};
 use tokio::net::TcpListener;
-use tokio::sync::{Notify, watch};
+use tokio::sync::{Notify, oneshot, watch};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
@@ -37,6 +36,7 @@ use crate::config::NodeConfig;
 use crate::gossip::{self, Gossiper};
 use crate::leases::Leases;
 use crate::metrics::{ActivityMetrics, Metrics};
+use crate::ports::{MemberListeners, MemberPorts};
 use crate::ready::silence_max;
 use crate::service::{Apis, DenialLog, Forwarder, OwnWrites, Service};
 use crate::standby::{self, Following};
@@ -74,18 +74,26 @@ pub struct Node {
     front_ends: JoinSet<()>,
     stop_front_ends: CancellationToken,
     stop_peers: CancellationToken,
-    /// A standby has none.
-    peer_server: Option<tokio::task::JoinHandle<()>>,
+    peer_server: tokio::task::JoinHandle<()>,
+    zookeeper_listener: Option<oneshot::Receiver<TcpListener>>,
+}
+
+/// The reason why a node cannot go on.
+#[derive(Debug)]
+pub enum NodeEnd {
+    Failed(Fatal),
+    /// Its cluster was replaced by the one at `--standby-of`. The next start makes it a new standby of that.
+    StartsOver,
 }
 
 impl Node {
-    /// Starts a node. It cancels `stop_front_ends` when it accepts no more requests.
+    /// Starts a node. It cancels `stop_front_ends` when it accepts no more requests. Without `listeners`, it binds them once it
+    /// is a member.
     pub async fn start(
         config: NodeConfig,
-        listeners: PeerListeners,
+        listeners: Option<MemberListeners>,
         stop_front_ends: CancellationToken,
     ) -> Result<Self, Fatal> {
-        let PeerListeners { peers, gossip } = listeners;
         let mut loops = JoinSet::new();
         let peer_keys = keys::follow("peer-key-file", config.peer_key_file.as_deref(), &mut loops).await?;
         let admin_tokens =
@@ -100,6 +108,10 @@ impl Node {
         let auth = Authenticator::new(admin_tokens);
         let audit = Audit::start(&config)?;
         let data = open_data(&config, Keys::new(encryption_keys)).await?;
+        let listeners = match listeners {
+            None if !data.is_standby() => Some(MemberListeners::bind(&config)?),
+            listeners => listeners,
+        };
         manage_volume(&config, &data)?;
         let identity = data.identity();
         let peer_metrics = Arc::new(PeerMetrics::default());
@@ -112,29 +124,22 @@ impl Node {
         let pool = PeerPool::new(own, Arc::clone(&peer_metrics));
         pool.limit_transfer_rate(config.snapshot_bytes_per_second);
         let address_book = watch::Sender::clone(pool.address_book());
-        if let Some(cluster) = &identity.cluster_id {
+        if let Some(cluster) = identity.cluster_id.as_ref().filter(|_| !data.is_standby()) {
             pool.join_cluster(cluster).map_err(|other| Fatal::new(ExitReason::DataForeign, other))?;
         }
         bootstrap_restored(&config, &data).await?;
         let counters = Arc::new(RaftCounters::default());
         let started = raft::start(Arc::clone(&data), &config.raft, pool.clone(), Arc::clone(&counters)).await;
-        let StartedRaft { handle, notices, snapshots, watcher, read_index_task } =
-            started.map_err(|error| {
-                start_failed(&config.data_dir, &error, damage_advice(config.standby.is_some()))
-            })?;
+        let StartedRaft { handle, notices, snapshots, watcher, read_index_task } = started
+            .map_err(|error| start_failed(&config.data_dir, &error, damage_advice(data.is_standby())))?;
+        check_expected_cluster(&config, &data, &handle)?;
         let (control, drain) = drain();
-        let drain = drain.with_withdrawal(handle.watch_withdrawn()).with_removal(handle.watch_removed());
-        let (isolation, isolated) = watch::channel(false);
-        let (stalls, stalled) = watch::channel(false);
-        let (retirement, retired) = watch::channel(false);
-        let drain = drain.with_isolation(isolated).with_stalls(stalled).with_retirement(retired);
-        loops.spawn(crate::ready::detect_isolation(
-            handle.clone(),
-            config.raft.election_ms_max,
-            isolation,
-            stalls,
-            retirement,
-        ));
+        control.publish(crate::serving::state_of(&handle, false));
+        loops.spawn(crate::serving::publish(handle.clone(), config.raft.election_ms_max, control.clone()));
+        let (ports, awaited) = MemberPorts::new();
+        if let Some(listeners) = listeners {
+            ports.open(listeners);
+        }
         let leases = Leases::default();
         let waits = Waits::default();
         // The feed begins after the applied revision. Watches read earlier changes from the state.
@@ -153,7 +158,6 @@ impl Node {
             &audit,
         ));
         let parts = gossip::GossiperParts {
-            sockets: gossip,
             keys: gossip_keys,
             raft: handle.clone(),
             data: Arc::clone(&data),
@@ -162,7 +166,7 @@ impl Node {
             address_book,
         };
         let (gossiper, gossip_snapshot) = Gossiper::new(&config, parts);
-        loops.spawn(gossiper.run());
+        loops.spawn(gossiper.run(awaited.gossip));
         let service = Arc::new_cyclic(|this| Service {
             this: this.clone(),
             node_id: identity.node_id,
@@ -193,11 +197,16 @@ impl Node {
             metrics,
             gossip: gossip_snapshot,
             following: Following::default(),
+            ports,
         });
         let calls = RaftPeers::new(handle.clone(), pool, Arc::clone(&data), snapshots);
         let calls = Arc::new(calls.with_forwarding(service.forward_handler()));
-        let peer_server =
-            peers.map(|peers| peer::serve(peers, calls, peer_metrics, peer_keys, tls, stop_peers.clone()));
+        let stop = stop_peers.clone();
+        let peer_server = tokio::spawn(async move {
+            if let Some(Ok(listener)) = stop.run_until_cancelled(awaited.peers).await {
+                drop(peer::serve(listener, calls, peer_metrics, peer_keys, tls, stop).await);
+            }
+        });
         loops.spawn(leases.follow(handle.clone(), waits, feed, tree_feed, activity, notices));
         loops.spawn(handle.manage_space());
         loops.spawn(async { drop(watcher.await) });
@@ -211,6 +220,7 @@ impl Node {
             stop_front_ends,
             stop_peers,
             peer_server,
+            zookeeper_listener: Some(awaited.zookeeper),
         })
     }
 
@@ -222,6 +232,19 @@ impl Node {
     /// Runs the server of a front end. It must end within a bounded time after `stop_front_ends` is cancelled.
     pub fn spawn_front_end(&mut self, server: impl Future<Output = ()> + Send + 'static) {
         self.front_ends.spawn(server);
+    }
+
+    /// Returns the socket of the ZooKeeper API, which arrives once the node is a member.
+    pub const fn take_zookeeper_listener(&mut self) -> Option<oneshot::Receiver<TcpListener>> {
+        self.zookeeper_listener.take()
+    }
+
+    /// Waits until the node cannot go on.
+    pub async fn ended(&self) -> NodeEnd {
+        tokio::select! {
+            fatal = self.failed() => NodeEnd::Failed(fatal),
+            () = self.service.following.starts_over.cancelled() => NodeEnd::StartsOver,
+        }
     }
 
     /// Waits for a fatal error.
@@ -250,7 +273,7 @@ impl Node {
                 ExitReason::DataDamaged,
                 format!(
                     "node stopped on a fatal error: {log_regression}; {}",
-                    damage_advice(self.service.config.standby.is_some())
+                    damage_advice(self.service.raft.is_standby())
                 ),
             );
         }
@@ -313,9 +336,7 @@ impl Node {
         }
         self.join_front_ends().await;
         self.loops.shutdown().await;
-        if let Some(server) = &mut self.peer_server
-            && server.await.is_err()
-        {
+        if (&mut self.peer_server).await.is_err() {
             tracing::debug!("peer server had already stopped");
         }
         self.service.raft.stop_waiting_for_space();
@@ -339,59 +360,6 @@ fn storage_failed(ClassifiedError { kind, message, .. }: ClassifiedError) -> Fat
 
 fn stopped_by(exit: ExitReason, reason: &str) -> Fatal {
     Fatal::new(exit, format!("node stopped on a fatal error: {reason}"))
-}
-
-/// The bound sockets on which a node talks to other nodes.
-pub struct PeerListeners {
-    /// `None` on a standby.
-    peers: Option<TcpListener>,
-    /// `None` if gossip is disabled.
-    gossip: Option<gossip::Sockets>,
-}
-
-impl PeerListeners {
-    /// Binds the sockets, without writing anything to disk.
-    pub fn bind(config: &NodeConfig) -> Result<Self, ListenError> {
-        if config.standby.is_some() {
-            return Ok(Self { peers: None, gossip: None });
-        }
-        Ok(Self { peers: Some(listen("peer-addr", config.peer_addr)?), gossip: listen_for_gossip(config)? })
-    }
-}
-
-/// An address cannot be listened on.
-#[derive(Debug, thiserror::Error)]
-#[error("cannot listen on {address}: {source}")]
-pub struct ListenError {
-    /// The flag that sets it.
-    pub field: &'static str,
-    pub address: SocketAddr,
-    /// The error of the operating system.
-    pub source: std::io::Error,
-}
-
-/// Binds a TCP listener to the address of a flag.
-pub fn listen(field: &'static str, address: SocketAddr) -> Result<TcpListener, ListenError> {
-    holdfast_runtime::socket::listen(address).map_err(|source| ListenError { field, address, source })
-}
-
-fn listen_for_gossip(config: &NodeConfig) -> Result<Option<gossip::Sockets>, ListenError> {
-    let Some(address) = gossip::listen_address(config) else { return Ok(None) };
-    let sockets = gossip::Sockets::bind(address);
-    sockets.map(Some).map_err(|source| ListenError { field: "gossip-addr", address, source })
-}
-
-impl From<ListenError> for Fatal {
-    fn from(error: ListenError) -> Self {
-        let ListenError { field, address, source } = error;
-        Self::new(
-            ExitReason::AddressInUse,
-            format!(
-                "cannot listen on {address} (--{field}): {source}; stop the process that uses this address, or \
-             choose another one"
-            ),
-        )
-    }
 }
 
 /// Sets up the disk reserve and measures the disk, before the databases are opened.
@@ -418,25 +386,49 @@ fn manage_volume(config: &NodeConfig, data: &DataDir) -> Result<(), Fatal> {
 }
 
 async fn open_data(config: &NodeConfig, keys: Keys) -> Result<Arc<DataDir>, Fatal> {
-    let dir = config.data_dir.clone();
-    let name = config.name.clone();
-    let expected = ExpectedIdentity { cluster_id: config.cluster_id.clone() };
-    let is_standby = config.standby.is_some();
-    let opening = tokio::task::spawn_blocking(move || {
-        let mut data = DataDir::open(&dir, &name, &expected)?;
-        data.assume_role(is_standby).map(|()| data)
-    });
-    match opening.await {
-        Ok(Ok(data)) => {
-            let is_open = |dir: &Path| dir.metadata().is_ok_and(|found| found.mode() & 0o1 != 0);
-            if is_open(data.root()) && is_open(&data.log_dir()) {
-                tracing::warn!(path = %data.root().display(), "all local users can read the data directory; restrict it with `chmod o=`");
-            }
-            Ok(Arc::new(data.with_keys(keys)))
+    let mut data = blocking(config, open_directory).await?;
+    if let Some(is_kept) = standby::is_replaced_member(config, &data).await {
+        data = blocking(config, move |config| {
+            standby::log_start_over(&data.start_over(is_kept)?, is_kept);
+            drop(data);
+            open_directory(config)
+        })
+        .await?;
+    }
+    let data = blocking(config, |config| data.assume_role(config.standby.is_some()).map(|()| data)).await?;
+    let is_open = |dir: &Path| dir.metadata().is_ok_and(|found| found.mode() & 0o1 != 0);
+    if is_open(data.root()) && is_open(&data.log_dir()) {
+        tracing::warn!(path = %data.root().display(), "all local users can read the data directory; restrict it with `chmod o=`");
+    }
+    Ok(Arc::new(data.with_keys(keys)))
+}
+
+fn open_directory(config: &NodeConfig) -> Result<DataDir, OpenError> {
+    DataDir::open(&config.data_dir, &config.name, &ExpectedIdentity { cluster_id: config.cluster_id.clone() })
+}
+
+/// Runs a step of opening the data directory on a thread that may block.
+async fn blocking(
+    config: &NodeConfig,
+    step: impl FnOnce(&NodeConfig) -> Result<DataDir, OpenError> + Send + 'static,
+) -> Result<DataDir, Fatal> {
+    let moved = config.clone();
+    match tokio::task::spawn_blocking(move || step(&moved)).await {
+        Ok(done) => {
+            done.map_err(|error| open_failed(&error, damage_advice(StandbyMarker::is_in(&config.data_dir))))
         }
-        Ok(Err(error)) => Err(open_failed(&error, damage_advice(config.standby.is_some()))),
         Err(error) => Err(Fatal::new(ExitReason::StorageFailed, error.to_string())),
     }
+}
+
+/// Checks `--cluster-id` for a node that is or was a standby. Its cluster may have replaced the one that the flag names.
+fn check_expected_cluster(config: &NodeConfig, data: &DataDir, handle: &Handle) -> Result<(), Fatal> {
+    let Some((expected, found)) = config.cluster_id.clone().zip(data.cluster_id()) else { return Ok(()) };
+    let is_replaced = handle.lineage().succession.predecessors.iter().any(|old| old.cluster_id == expected);
+    if expected == found || is_replaced {
+        return Ok(());
+    }
+    Err(data_refused(&OpenError::AnotherCluster { path: data.root().to_owned(), found, expected }))
 }
 
 /// Makes the node of a restored backup the first member of its cluster.
@@ -470,6 +462,7 @@ pub fn open_failed(error: &OpenError, if_damaged: &str) -> Fatal {
         OpenError::AnotherCluster { .. }
         | OpenError::AnotherNode { .. }
         | OpenError::OtherRole { .. }
+        | OpenError::AwaitsHandover { .. }
         | OpenError::NotOurs { .. } => ExitReason::DataForeign,
         OpenError::Newer { .. } => ExitReason::DataNewer,
         OpenError::Older { .. } => ExitReason::DataOlder,
@@ -510,10 +503,18 @@ fn start_background_tasks(service: &Arc<Service>, loops: &mut JoinSet<()>) {
     loops.spawn(handle.clone().bound_log(service.config.raft));
     loops.spawn(handle.clone().run_integrity_scan());
     loops.spawn(crate::warnings::run(Arc::clone(service)));
-    match &service.config.standby {
-        Some(config) => drop(loops.spawn(standby::follow(Arc::clone(service), config.clone()))),
-        None => start_member_tasks(service, loops),
+    if !handle.is_standby() {
+        return start_member_tasks(service, loops);
     }
+    let service = Arc::clone(service);
+    loops.spawn(async move {
+        let mut tasks = JoinSet::new();
+        tasks.spawn(standby::follow(Arc::clone(&service)));
+        tasks.spawn(standby::find_promoted_standby(Arc::clone(&service)));
+        service.raft.wait_until_member().await;
+        start_member_tasks(&service, &mut tasks);
+        while tasks.join_next().await.is_some() {}
+    });
 }
 
 /// Starts the tasks that lead, or contact other members.
@@ -535,6 +536,8 @@ fn start_member_tasks(service: &Arc<Service>, loops: &mut JoinSet<()>) {
     loops.spawn(Arc::clone(service).advertise_etcd());
     loops.spawn(Arc::clone(service).create_tree());
     loops.spawn(Arc::clone(service).delete_containers());
+    loops.spawn(standby::retire_predecessors(Arc::clone(service)));
+    loops.spawn(standby::follow_successor(Arc::clone(service)));
 
     let silence_max = silence_max(settings.election_ms_max);
     loops.spawn(handle.clone().watch_quorum(silence_max));
@@ -578,8 +581,7 @@ async fn initialize_store(handle: Handle, service: Arc<Service>) {
             return;
         }
         let Some(cluster_id) = service.data.cluster_id() else { return };
-        // 53 bits, so that a client that reads it as a number reads it exactly.
-        let history_id = rand::random::<u64>() >> 11;
+        let history_id = crate::backup::new_history_id();
         service.consumers.founded_by(handle.status().leading);
         let command = Command::Found { cluster_id, history_id, settings: service.config.bootstrap.clone() };
         if let Err(error) = Box::pin(handle.found(command, service.config.level_max)).await {

@@ -6,8 +6,6 @@ use holdfast_api::cluster::Phase;
 use holdfast_core::NodeId;
 use holdfast_raft::{Handle, HealthProblem, Role, Status};
 use holdfast_runtime::drain::Drain;
-use holdfast_runtime::scheduling::next_tick;
-use tokio::sync::watch;
 
 /// A follower that lacks more entries than this is not caught up.
 const LAG_MAX: u64 = 1_000;
@@ -16,49 +14,6 @@ const LAG_MAX: u64 = 1_000;
 /// is two leases, because a normal election can take one.
 pub(crate) const fn silence_max(election_ms_max: u64) -> Duration {
     Duration::from_millis(2 * election_ms_max)
-}
-
-/// The interval at which a node checks whether it is isolated.
-const ISOLATION_CHECK_PERIOD: Duration = Duration::from_millis(100);
-
-/// Keeps `isolated`, `stalled` and `retired` up to date, for the life of the node.
-///
-/// A leader is isolated while it cannot reach a quorum. Any other member is isolated after three leases
-/// without a leader, which leaves time for an election with one split vote. All nodes of a retired cluster count as
-/// isolated, so that their watches and waits move on to its successor.
-pub(crate) async fn detect_isolation(
-    handle: Handle,
-    election_ms_max: u64,
-    isolated: watch::Sender<bool>,
-    stalled: watch::Sender<bool>,
-    retired: watch::Sender<bool>,
-) {
-    let limit = Duration::from_millis(3 * election_ms_max);
-    let mut changes = handle.watch_status();
-    // Counted in checks, so that a process that was paused reads its connections before it judges.
-    let mut silence = Duration::ZERO;
-    loop {
-        let status = changes.borrow_and_update().clone();
-        silence = if handle.has_lost_quorum() {
-            limit
-        } else if status.leading.is_some() || status.membership.members.is_empty() {
-            Duration::ZERO
-        } else {
-            (silence + ISOLATION_CHECK_PERIOD).min(handle.leader_silence().unwrap_or(limit))
-        };
-        let is_retired = handle.is_retired();
-        let is_isolated = limit <= silence || is_retired;
-        let is_stalled = handle.stall().is_some();
-        // First, so that whatever the isolation wakes can tell its cause.
-        retired.send_if_modified(|was| std::mem::replace(was, is_retired) != is_retired);
-        stalled.send_if_modified(|was| std::mem::replace(was, is_stalled) != is_stalled);
-        isolated.send_if_modified(|was| std::mem::replace(was, is_isolated) != is_isolated);
-        tokio::select! {
-            () = tokio::time::sleep_until(next_tick(ISOLATION_CHECK_PERIOD)) => {}
-            // A node that reports a leader must not turn clients away for another period.
-            Ok(()) = changes.changed(), if is_isolated => {}
-        }
-    }
 }
 
 /// The facts that decide a node's readiness.

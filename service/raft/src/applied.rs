@@ -1,6 +1,8 @@
 //! The outputs of the state machine: its applied position, and notices of state changes.
 
-use holdfast_core::domain::{Event, Level, OperatingState};
+use std::sync::Arc;
+
+use holdfast_core::domain::{Event, Level, Machine, OperatingState, Succession};
 use holdfast_core::{LeaderId, LogTime, Revision};
 
 /// The position up to which a node has applied the log.
@@ -19,6 +21,35 @@ pub struct AppliedPosition {
     pub operating: OperatingState,
     /// When this node applied it, or loaded it from disk.
     pub at: Option<std::time::Instant>,
+}
+
+/// The identity of the cluster in a node's state, and its place among its predecessors and its successor.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct ClusterLineage {
+    /// `None` while the state is empty.
+    pub cluster_id: Option<String>,
+    pub history_id: u64,
+    pub is_retired: bool,
+    pub succession: Arc<Succession>,
+}
+
+impl ClusterLineage {
+    pub(crate) fn of(machine: &Machine) -> Self {
+        Self {
+            cluster_id: machine.meta().cluster_id.clone(),
+            history_id: machine.meta().history_id,
+            is_retired: machine.operating_state().is_retired,
+            succession: Arc::clone(machine.succession()),
+        }
+    }
+
+    /// Returns whether it is that of `machine`, without copying anything. A change of either id also changes the succession,
+    /// or comes with a new machine.
+    pub(crate) fn is_of(&self, machine: &Machine) -> bool {
+        Arc::ptr_eq(&self.succession, machine.succession())
+            && self.is_retired == machine.operating_state().is_retired
+            && self.cluster_id.is_some() == machine.meta().is_founded()
+    }
 }
 
 /// The capacity of the notice channel: a few seconds of a busy store. When it is full, applying pauses, so a slow
@@ -48,6 +79,6 @@ pub enum Notice {
         /// The store's revision after them.
         revision: Revision,
     },
-    /// The whole state was replaced by a snapshot. Waiters must read it again.
+    /// The whole state was replaced by a snapshot, or has begun another history. Waiters must read it again.
     Replaced,
 }

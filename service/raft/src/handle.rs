@@ -21,11 +21,12 @@ use openraft::raft::linearizable_read::LinearizerOption;
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, watch};
 
-use crate::applied::AppliedPosition;
+use crate::applied::{AppliedPosition, ClusterLineage};
 use crate::counters::{IncomingBytes, RaftCounters};
 use crate::disk::DiskState;
 use crate::encryption::Encryption;
 use crate::failure::ClassifiedError;
+use crate::fencing::FencingWindow;
 use crate::health::Health;
 use crate::health::consistency::ConsistencyCheck;
 use crate::health::fast_failover::SuspendedLease;
@@ -157,6 +158,7 @@ fn priority_of(command: &Command) -> ProposalPriority {
         | Command::History(HistoryCommand::Trim(_))
         | Command::SetEncryptionKey { .. }
         | Command::Operate(_)
+        | Command::Succession(_)
         | Command::Found { .. } => ProposalPriority::High,
         Command::CreateNamespace { .. }
         | Command::DeleteNamespace { .. }
@@ -226,6 +228,10 @@ pub(super) struct Inner {
     pub(super) encryption: Encryption,
     pub(super) health: Health,
     pub(super) retirements: PendingRetirements,
+    pub(super) fencing: FencingWindow,
+    /// It changes once, after the data directory has.
+    pub(super) is_standby: watch::Sender<bool>,
+    lineage: watch::Receiver<Arc<ClusterLineage>>,
     /// Held during a scrub.
     pub(super) scrubbing: tokio::sync::Mutex<()>,
     /// The erasures that are known to be scrubbed.
@@ -265,6 +271,8 @@ pub(super) struct HandleParts {
     pub(super) levels: Arc<Levels>,
     pub(super) status: watch::Receiver<Arc<Status>>,
     pub(super) applied: watch::Receiver<AppliedPosition>,
+    pub(super) lineage: watch::Receiver<Arc<ClusterLineage>>,
+    pub(super) is_standby: watch::Sender<bool>,
     pub(super) releases_changed: watch::Receiver<()>,
     pub(super) policy: watch::Receiver<Arc<Policy>>,
     pub(super) read_index: ReadIndexBatcher<ConfirmedReadIndex>,
@@ -296,6 +304,8 @@ impl Handle {
             levels,
             status,
             applied,
+            lineage,
+            is_standby,
             releases_changed,
             policy,
             read_index,
@@ -319,6 +329,9 @@ impl Handle {
                 encryption: Encryption::default(),
                 health: Health::default(),
                 retirements: PendingRetirements::default(),
+                fencing: FencingWindow::default(),
+                is_standby,
+                lineage,
                 scrubbing: tokio::sync::Mutex::default(),
                 scrubbed: AtomicU64::new(0),
                 status,
@@ -360,6 +373,16 @@ impl Handle {
     /// Returns the position up to which this node has applied the log.
     pub fn applied(&self) -> AppliedPosition {
         *self.inner.applied.borrow()
+    }
+
+    /// Returns the cluster of this node's state, with its predecessors and its successor.
+    pub fn lineage(&self) -> Arc<ClusterLineage> {
+        Arc::clone(&self.inner.lineage.borrow())
+    }
+
+    /// Subscribes to [`Handle::lineage`].
+    pub fn watch_lineage(&self) -> watch::Receiver<Arc<ClusterLineage>> {
+        self.inner.lineage.clone()
     }
 
     /// Returns this node's access policy. A change is published before its entry is written or notified, so the result is
@@ -440,8 +463,13 @@ impl Handle {
         replay: Option<ReplayKey>,
     ) -> Result<Applied, ProposeError> {
         let Some(leader) = self.inner.status.borrow().leading else { return Err(ProposeError::NotLeading) };
-        if self.is_retired() && !command.works_when_retired() {
-            return Err(ProposeError::Retired);
+        if !command.works_when_retired() {
+            if self.is_retired() {
+                return Err(ProposeError::Retired);
+            }
+            if self.may_be_replaced() {
+                return Err(ProposeError::NotLeading);
+            }
         }
         self.check_space_for(&command)?;
         let level = level_of(&command);

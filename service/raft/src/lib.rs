@@ -18,9 +18,11 @@ mod disk;
 mod encryption;
 mod entry_id;
 mod failure;
+mod fencing;
 mod handle;
 mod health;
 mod membership;
+mod milestones;
 #[doc(hidden)]
 pub mod probe;
 mod replication;
@@ -36,7 +38,7 @@ mod tables;
 mod tables_test;
 mod types;
 
-pub use applied::{AppliedEntry, Notice};
+pub use applied::{AppliedEntry, ClusterLineage, Notice};
 pub use config::RaftConfig;
 pub use counters::RaftCounters;
 pub use disk::{CopiesBlocked, DiskReport};
@@ -54,7 +56,7 @@ pub use snapshots::export::Export;
 pub use snapshots::rebuild::RebuildError;
 pub use snapshots::restore::{
     EtcdImport, OldLeases, apply_to_restored, begin_lineage, bootstrap_restored, history_if_retired,
-    old_leases, revision_of, stored_policy,
+    old_leases, revision_of, stored_policy, stored_succession,
 };
 pub use standby::{BaseState, Followed, LogBatch, Origin, Position};
 pub use start::{StartError, StartedRaft, start};

@@ -8,7 +8,7 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use holdfast_core::domain::{Applied, Command, Level, OperatingCommand};
+use holdfast_core::domain::{Applied, Command};
 use holdfast_runtime::seeded_bugs::{SeededBug, active};
 
 use crate::{Handle, ProposeError, ReadError};
@@ -27,7 +27,10 @@ impl Handle {
     }
 
     pub(crate) fn check_not_retired(&self) -> Result<(), ReadError> {
-        if self.is_retired() { Err(ReadError::Retired) } else { Ok(()) }
+        if self.is_retired() {
+            return Err(ReadError::Retired);
+        }
+        if self.may_be_replaced() { Err(ReadError::NotLeading) } else { Ok(()) }
     }
 
     /// Checks that this leader may promise a session more time.
@@ -41,18 +44,18 @@ impl Handle {
         Ok(())
     }
 
-    /// Proposes a change of the operating state. Cancel-safe.
-    pub async fn operate(&self, command: OperatingCommand) -> Result<Applied, ProposeError> {
-        if command != OperatingCommand::Retire {
-            return self.propose(Command::Operate(command), None).await;
+    /// Proposes a command that may retire the cluster. Cancel-safe.
+    pub async fn operate(&self, command: Command) -> Result<Applied, ProposeError> {
+        if !command.retires() {
+            return self.propose(command, None).await;
         }
         // A refusal can take a while, and no lease should pay for that.
-        self.require_level(Level::HOLDS).await?;
+        self.require_level(command.level()).await?;
         let (send, outcome) = tokio::sync::oneshot::channel();
         let handle = self.clone();
         tokio::spawn(async move {
             handle.inner.retirements.0.fetch_add(1, Ordering::SeqCst);
-            let outcome = Box::pin(handle.propose(Command::Operate(command), None)).await;
+            let outcome = Box::pin(handle.propose(command, None)).await;
             let is_unknown = matches!(outcome, Err(ProposeError::Unknown { .. }));
             // The client may have gone.
             let _ = send.send(outcome);

@@ -164,6 +164,7 @@ pub async fn start(
         opened.await.map_err(|error| StartError::Consensus(ClassifiedError::of(&error)))??;
     counters.attach_log(log.stats());
     let (applied, applied_watch) = watch::channel(AppliedPosition::default());
+    let (lineage, lineage_watch) = watch::channel(Arc::default());
     let (policy, policy_watch) = watch::channel(Arc::default());
     let (notices, mut notice_receiver) = mpsc::channel(NOTICES_MAX);
     let catch_up_tracker = Arc::new(CatchUpTracker::default());
@@ -187,6 +188,7 @@ pub async fn start(
         catch_up_tracker: Arc::clone(&catch_up_tracker),
         counters: Arc::clone(&counters),
         applied,
+        lineage,
         policy,
         notices,
     };
@@ -224,9 +226,13 @@ pub async fn start(
     let known = |metrics: &RaftMetrics<TypeConfig>| voted.is_none_or(|voted| voted <= metrics.vote);
     let loaded = raft.wait(Some(VOTE_LOAD_TIMEOUT)).metrics(known, "persisted vote is loaded").await;
     loaded.map_err(|error| consensus(&error))?;
-    let is_standby = data.is_standby();
-    let first =
-        status_of(&raft.metrics().borrow_watched(), *applied_watch.borrow(), *withdrawn.borrow(), is_standby);
+    let is_standby = watch::Sender::new(data.is_standby());
+    let first = status_of(
+        &raft.metrics().borrow_watched(),
+        *applied_watch.borrow(),
+        *withdrawn.borrow(),
+        data.is_standby(),
+    );
     let (status, status_watch) = watch::channel(Arc::new(first));
     let watching = watch_status(
         raft.clone(),
@@ -234,7 +240,7 @@ pub async fn start(
         withdrawn,
         status,
         Arc::clone(&counters),
-        is_standby,
+        is_standby.subscribe(),
     );
     let levels = Arc::new(Levels::default());
     let polling = Arc::clone(&levels).run(pool.clone(), status_watch.clone());
@@ -262,6 +268,8 @@ pub async fn start(
         levels,
         status: status_watch,
         applied: applied_watch,
+        lineage: lineage_watch,
+        is_standby,
         policy: policy_watch,
         releases_changed: releases_watch,
         read_index,
@@ -380,13 +388,14 @@ async fn watch_status(
     mut withdrawn: watch::Receiver<bool>,
     status: watch::Sender<Arc<Status>>,
     counters: Arc<RaftCounters>,
-    is_standby: bool,
+    mut role: watch::Receiver<bool>,
 ) {
     let mut metrics = raft.metrics();
     let mut server_metrics = raft.server_metrics();
     loop {
         let published = LeadershipMetrics::of(&metrics.borrow_watched());
         let is_withdrawn = *withdrawn.borrow_and_update();
+        let is_standby = *role.borrow_and_update();
         let now =
             status_of(&metrics.borrow_watched(), *applied.borrow_and_update(), is_withdrawn, is_standby);
         let stopped = now.fatal.is_some();
@@ -434,6 +443,7 @@ async fn watch_status(
                     }
                     break;
                 }
+                Ok(()) = role.changed() => break,
                 () = tokio::time::sleep_until(published_at + PROGRESS_INTERVAL), if positions_moved => break,
             }
         }
@@ -457,7 +467,11 @@ fn status_of(
     };
     let vote = &metrics.vote;
     let leadership = LeaderId { term: Term(vote.leader_id().term), node: vote.leader_id().node_id };
-    let leads = role == Role::Leader && vote.is_committed() && leadership.node == metrics.id && !is_withdrawn;
+    let leads = role == Role::Leader
+        && vote.is_committed()
+        && leadership.node == metrics.id
+        && !is_withdrawn
+        && !is_standby;
     Status {
         node: metrics.id,
         role,

@@ -5,7 +5,7 @@ use std::io;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use holdfast_core::domain::{Change, Command, Proposal, SessionSpec};
+use holdfast_core::domain::{Change, Command, Proposal, SessionSpec, SuccessionCommand, Successor};
 use holdfast_core::{Member, Revision};
 use holdfast_storage::data_dir::DataDir;
 use holdfast_storage::state_db::StateDb;
@@ -89,6 +89,22 @@ impl StoppedNode {
         Ok(newest.voter_ids().filter_map(|voter| newest.get_node(&voter).cloned()).collect())
     }
 
+    /// Returns the successor that its cluster has named, also if only its log has that.
+    pub fn successor(&self) -> io::Result<Option<Successor>> {
+        let mut successor = load_machine(&self.state)?.succession().successor.clone();
+        self.visit_unapplied(|entry| {
+            let Payload::Normal(proposal) = entry.payload else { return Ok(()) };
+            let proposal = Proposal::decode(&proposal.0).map_err(io::Error::other)?;
+            if let Command::Succession(SuccessionCommand::HandOver(handover)) = proposal.command {
+                successor.get_or_insert(handover.successor);
+            } else if let Command::Succession(SuccessionCommand::TakeOver(_)) = proposal.command {
+                successor = None;
+            }
+            Ok(())
+        })?;
+        Ok(successor)
+    }
+
     /// Returns the leases of its state, and of the sessions that only its log has. It changes neither.
     pub fn leases(&self) -> io::Result<OldLeases> {
         let mut machine = load_machine(&self.state)?;
@@ -108,7 +124,7 @@ impl StoppedNode {
             Ok(())
         })?;
         let longest = created.into_iter().max_by_key(|(_, spec)| spec.exclusion_ms());
-        Ok(old_leases(&self.state)?.with(OldLeases { longest, quiet_ms: 0 }))
+        Ok(old_leases(&self.state)?.with(OldLeases { longest, ..OldLeases::default() }))
     }
 
     /// Visits the entries of its log that its state lacks.
@@ -149,5 +165,9 @@ impl StoppedNode {
 
 /// Returns the parameters of a session that a command has created.
 fn spec_of(command: &Command, ttl_ms: u64) -> SessionSpec {
-    if let Command::CreateSession { spec, .. } = command { spec.clone() } else { OldLeases::spec(ttl_ms) }
+    if let Command::CreateSession { spec, .. } = command {
+        spec.clone()
+    } else {
+        SessionSpec::with_ttl(ttl_ms)
+    }
 }

@@ -41,7 +41,7 @@ pub(crate) async fn log(State(app): State<Arc<App>>, request: Request) -> Result
     let query: LogQuery = read::query(&context)?;
     let after = query.after.as_deref().and_then(EntryId::parse);
     let after = after.ok_or_else(|| invalid("`after` must be the ID of an entry, as TERM-LEADER-INDEX"))?;
-    let batch = reader.log_after(standby(&query)?, after).await?;
+    let batch = reader.log_after(standby(&query)?, context.header(header::STANDBY_ADDRESS)?, after).await?;
     Ok(binary(Body::from(batch.value), header::LOG_BATCH, batch.revision))
 }
 

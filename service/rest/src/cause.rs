@@ -2,7 +2,7 @@
 
 #![expect(clippy::wildcard_enum_match_arm, reason = "the other errors have a code of their own")]
 
-use holdfast_core::domain::{Rejection, ReleaseRejection, TreeRejection};
+use holdfast_core::domain::{Rejection, ReleaseRejection, SuccessionRejection, TreeRejection};
 use holdfast_node::service::{ClusterRefusal, ServiceError};
 
 pub(crate) fn of_error(error: &ServiceError) -> Option<&'static str> {
@@ -17,6 +17,7 @@ pub(crate) fn of_error(error: &ServiceError) -> Option<&'static str> {
             "level-unsupported"
         }
         ServiceError::Cluster(ClusterRefusal::NodeLacksKey, _) => "encryption-key-missing",
+        ServiceError::Cluster(ClusterRefusal::SwitchRefused, _) => "switch-refused",
         ServiceError::Cluster(ClusterRefusal::Observer, _) => "member-is-observer",
         ServiceError::Cluster(ClusterRefusal::UnverifiedAddress, _) => "address-unverified",
         _ => return None,
@@ -55,6 +56,9 @@ pub(crate) const fn of_rejection(rejection: &Rejection) -> Option<&'static str> 
         Rejection::CannotDowngrade => "cannot-downgrade",
         Rejection::Quiet { .. } => "quiet-period",
         Rejection::Retired => "cluster-retired",
+        Rejection::Succession(SuccessionRejection::HasSuccessor(_)) => "cluster-has-successor",
+        Rejection::Succession(SuccessionRejection::LeaseTooLong(_)) => "ttl-too-long",
+        Rejection::Succession(_) => "cluster-not-retired",
         Rejection::LeaseCannotClaim => "lease-cannot-claim",
         Rejection::NotValidated => "schemas-changed",
         Rejection::TooManySchemas { .. } => "too-many-schemas",

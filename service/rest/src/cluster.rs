@@ -39,6 +39,9 @@ pub(crate) async fn status(State(app): State<Arc<App>>, request: Request) -> Res
     health.operating = Some(app.service.operating_view()).filter(|view| *view != OperatingView::default());
     health.last_log = app.service.last_entry_without_leader();
     health.standby = standby;
+    let succession = app.service.succession_view();
+    health.predecessors = succession.predecessors;
+    health.successor = succession.successor;
     Ok(respond::json(StatusCode::OK, &health, revision))
 }
 

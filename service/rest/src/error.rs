@@ -9,6 +9,7 @@ use holdfast_api::locks::HolderView;
 use holdfast_api::{ErrorCode, Problem, header};
 use holdfast_core::access::{self, QuotaExceeded};
 use holdfast_core::domain::ReleaseRejection;
+use holdfast_core::domain::SuccessionRejection;
 use holdfast_core::domain::{EndReason, Holder, LockKind, Rejection, StuckWait, TreeRejection};
 use holdfast_core::{InvalidName, Revision};
 use holdfast_node::auth::Denial;
@@ -175,7 +176,10 @@ fn from_cluster(refusal: ClusterRefusal, detail: String) -> ApiError {
         ClusterRefusal::MemberNotFound => (ErrorCode::MemberNotFound, None),
         // A retry can never succeed for this node.
         ClusterRefusal::Observer => (ErrorCode::InvalidName, None),
-        ClusterRefusal::NotCaughtUp | ClusterRefusal::MembersLackLevel => (ErrorCode::NotCaughtUp, None),
+        ClusterRefusal::InvalidSuccessor => (ErrorCode::InvalidField, Some("/successor")),
+        ClusterRefusal::NotCaughtUp | ClusterRefusal::MembersLackLevel | ClusterRefusal::SwitchRefused => {
+            (ErrorCode::NotCaughtUp, None)
+        }
         ClusterRefusal::WouldLoseQuorum => (ErrorCode::WouldLoseQuorum, None),
         ClusterRefusal::LastVoter => (ErrorCode::LastVoter, None),
     };
@@ -344,6 +348,10 @@ fn describe(rejection: Rejection) -> ApiError {
             problem.into()
         }
         Rejection::Retired => no_leader("this cluster is retired; use its successor; nothing was changed"),
+        Rejection::Succession(why @ SuccessionRejection::LeaseTooLong(_)) => {
+            unchanged(Code::OutOfRange, &why.to_string())
+        }
+        Rejection::Succession(why) => unchanged(Code::MembershipChanged, &why.to_string()),
         Rejection::ImpossiblePermits { permits, of } => ApiError::new(
             Code::OutOfRange,
             format!("permits must be between 1 and the semaphore size {of}, got {permits}"),

@@ -42,6 +42,7 @@ mod schemas;
 mod secrets;
 mod server;
 mod sessions;
+mod succession;
 mod text_diff;
 mod txn;
 mod unread_body;

@@ -1,6 +1,6 @@
 //! The routes of the REST API, and the middleware that every request passes through.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use crate::{config_releases, secrets};
 use axum::Router;
@@ -12,9 +12,10 @@ use axum::routing::{MethodRouter, get, post, put};
 use holdfast_api::ErrorCode;
 use holdfast_api::claims::ContestKind;
 use holdfast_core::NodeId;
-use holdfast_node::front_end::ClientConnection;
+use holdfast_node::front_end::{ClientConnection, OfCluster};
 use holdfast_node::metrics::RequestLabels;
 use holdfast_node::service::Service;
+use holdfast_runtime::seeded_bugs::{SeededBug, active};
 use tracing::Instrument;
 
 use crate::error::{self, ApiError};
@@ -23,27 +24,39 @@ use crate::respond::{self, hex_header, node_header};
 use crate::unread_body::UnreadBody;
 use crate::{
     App, access, authentication, backup, claims, cluster, config, console, elections, history, lock_sets,
-    locks, namespaces, openapi, pages, prefix, request, retention, schemas, sessions, txn, watch,
+    locks, namespaces, openapi, pages, prefix, request, retention, schemas, sessions, succession, txn, watch,
 };
+
+/// The predecessors that a response names. Each adds to the size of every response.
+const REPLACES_MAX: usize = 8;
 
 /// The header values that name this node and its cluster, built once.
 pub(crate) struct NodeHeaders {
     served_by: HeaderValue,
-    /// Set at the first response after the node has joined a cluster.
-    cluster: OnceLock<HeaderValue>,
+    cluster: OfCluster<ClusterHeaders>,
+}
+
+#[derive(Clone)]
+struct ClusterHeaders {
+    id: HeaderValue,
+    replaces: Option<HeaderValue>,
 }
 
 impl NodeHeaders {
     pub(crate) fn of(node: NodeId) -> Self {
-        Self { served_by: node_header(node), cluster: OnceLock::new() }
+        Self { served_by: node_header(node), cluster: OfCluster::default() }
     }
 
-    fn cluster(&self, service: &Service) -> Option<HeaderValue> {
-        if let Some(known) = self.cluster.get() {
-            return Some(known.clone());
-        }
-        let cluster = HeaderValue::from_str(&service.cluster_id()?).ok()?;
-        Some(self.cluster.get_or_init(|| cluster).clone())
+    fn cluster(&self, service: &Service) -> Option<ClusterHeaders> {
+        self.cluster.get(service, |id, lineage| {
+            let predecessors = lineage.succession.predecessors.iter().take(REPLACES_MAX);
+            let replaces = Vec::from_iter(predecessors.map(|old| old.cluster_id.as_str())).join(", ");
+            let is_sent = !replaces.is_empty() && !active(SeededBug::PredecessorsHidden);
+            ClusterHeaders {
+                id: HeaderValue::from_str(id).unwrap_or(HeaderValue::from_static("")),
+                replaces: HeaderValue::from_str(&replaces).ok().filter(|_| is_sent),
+            }
+        })
     }
 }
 
@@ -117,6 +130,9 @@ pub(crate) fn routes() -> Vec<(String, MethodRouter<Arc<App>>)> {
         at("/v1/cluster/level", get(cluster::level).post(cluster::raise_level)),
         at("/v1/cluster/encryption", get(cluster::encryption)),
         at("/v1/cluster/state", post(crate::operating::change)),
+        at("/v1/cluster/succession", get(succession::get).post(succession::hand_over)),
+        at("/v1/cluster/switchover", post(succession::switch_over)),
+        at("/v1/cluster/join", post(succession::join)),
         at("/v1/cluster/revision", post(crate::operating::raise_revision)),
         at("/v1/cluster/transfer-leader", post(cluster::transfer)),
         at("/v1/cluster/snapshot", get(backup::get)),
@@ -189,6 +205,9 @@ async fn around(State(app): State<Arc<App>>, request: Request, next: Next) -> Re
              changed",
         )
         .into_response()
+    } else if is_known_as_replaced(&app, &request) {
+        let detail = "the client has used a cluster that has replaced this one; nothing was changed";
+        error::no_leader(detail).with_cause(Some("cluster-replaced")).into_response()
     } else if let Err(closed) = app.service.check_open()
         && !route.starts_with("/v1/cluster")
     {
@@ -211,8 +230,9 @@ async fn around(State(app): State<Arc<App>>, request: Request, next: Next) -> Re
     if !headers.contains_key(respond::SERVED_BY) {
         headers.insert(respond::SERVED_BY, app.headers.served_by.clone());
     }
-    if let Some(cluster) = app.headers.cluster(&app.service) {
-        headers.insert(respond::CLUSTER_ID, cluster);
+    if let Some(ClusterHeaders { id, replaces }) = app.headers.cluster(&app.service) {
+        headers.insert(respond::CLUSTER_ID, id);
+        headers.extend(replaces.map(|replaces| (respond::CLUSTER_REPLACES, replaces)));
     }
     if !headers.contains_key(respond::REVISION) {
         headers.insert(respond::REVISION, HeaderValue::from(app.service.revision().as_u64()));
@@ -226,6 +246,13 @@ async fn around(State(app): State<Arc<App>>, request: Request, next: Next) -> Re
     app.service.metrics().request_ended(RequestLabels::new(method.as_str(), route, status), began.elapsed());
     unread.discard_or_close(&mut response).await;
     response
+}
+
+/// Returns whether the client lists this node's cluster among those that were replaced.
+fn is_known_as_replaced(app: &App, request: &Request) -> bool {
+    let Some(listed) = request.headers().get(respond::REPLACED) else { return false };
+    let Some(own) = app.headers.cluster(&app.service) else { return false };
+    listed.as_bytes().split(|byte| *byte == b',').any(|id| id.trim_ascii() == own.id.as_bytes())
 }
 
 /// Returns whether another node relayed the request to a third one, which had this address before.

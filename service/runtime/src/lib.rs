@@ -12,6 +12,7 @@ pub mod pki;
 mod reload;
 pub mod scheduling;
 pub mod seeded_bugs;
+pub mod serving;
 pub mod socket;
 pub mod throttle;
 pub mod tls;

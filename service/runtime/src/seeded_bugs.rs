@@ -109,6 +109,10 @@ pub enum SeededBug {
     RenewalDuringRetirement,
     /// A standby counts as complete up to the time at which it got a response, not that at which it asked.
     StandbyTimeFromResponse,
+    /// A standby takes over after any planned handover, also one that names another standby.
+    EveryStandbySucceeds,
+    /// Responses do not name the clusters that this one has replaced, so clients return to them.
+    PredecessorsHidden,
 }
 
 static CHOSEN: OnceLock<SeededBug> = OnceLock::new();

@@ -247,3 +247,12 @@ pub const ZNODE_ID_BYTES_MAX: usize = 512;
 
 /// The highest revision to which an administrator can move a cluster: low enough that it can in turn be backed up and restored.
 pub const RAISED_REVISION_MAX: u64 = 8_000_000_000_000_000;
+
+/// The predecessors that a cluster remembers. A lock's guard stays valid through this many planned switches.
+pub const PREDECESSORS_MAX: usize = 64;
+/// The standbys that a cluster remembers.
+pub const STANDBYS_MAX: usize = 16;
+/// The name of a session that exists only to delete a key after a time.
+pub const KEY_TTL_SESSION_NAME: &str = "config put --ttl";
+/// The longest quiet period, and the highest limit of leases. More is a mistake in the unit.
+pub const QUIET_MS_MAX: u64 = 30 * 24 * 3_600_000;

@@ -70,6 +70,19 @@ impl Revision {
         (first < Self::MAX).then_some(first)
     }
 
+    /// Returns the revision at which a restore begins at this Unix time in milliseconds, unless its store is ahead of the clock.
+    #[must_use]
+    pub fn by_clock(unix_ms: i64) -> Self {
+        Self(by_clock(Self::since_2025_ms(unix_ms)))
+    }
+
+    /// Converts a Unix time to the milliseconds since the start of 2025. A clock before that has no effect.
+    #[must_use]
+    pub fn since_2025_ms(unix_ms: i64) -> u64 {
+        const YEAR_2025_MS: i64 = 1_735_689_600_000;
+        u64::try_from(unix_ms.saturating_sub(YEAR_2025_MS)).unwrap_or(0)
+    }
+
     /// Returns the least first revision of a restore, if the store was ahead of the clock when its backup was taken, as after an
     /// import from ZooKeeper. Its restores follow a clock that is whole eras ahead, so that they too start in chronological order.
     /// Both times are in milliseconds since the start of 2025.

@@ -109,6 +109,7 @@ impl<'a> Client<'a> {
             ServiceError::Rejected(rejection) => match &**rejection {
                 Rejection::Denied(denial) => self.warn(&denial.to_string()),
                 Rejection::QuotaExceeded(quota) => self.warn(&quota.to_string()),
+                Rejection::Succession(why) => self.warn(&why.to_string()),
                 Rejection::Quiet { remaining_ms } => {
                     self.warn(&holdfast_node::service::describe_quiet_period(*remaining_ms));
                 }

@@ -9,6 +9,7 @@ use holdfast_core::limits::ZNODE_ID_BYTES_MAX;
 use holdfast_node::auth::{Authenticated, SessionPassword};
 use holdfast_node::front_end::PendingConnection;
 use holdfast_node::service::{Api, Demand, Limit, Priority, ServiceError, TreeSession};
+use holdfast_runtime::serving::Work;
 use holdfast_runtime::tls::Stream;
 use holdfast_zookeeper_wire::{ConnectRequest, Field as _, Session, put_frame};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -268,8 +269,7 @@ async fn serve_session(
             let reason = tokio::select! {
                 biased;
                 () = closed.cancelled() => Err("its session has ended or moved, or it has missed events".into()),
-                () = drain.closing() => Err("this node is going out of service".into()),
-                () = drain.behind() => Err("this node lags behind the leader".into()),
+                state = drain.refusal(Work::Following) => Err(format!("this node no longer follows a leader: {state:?}").as_str().into()),
                 result = reading => result,
                 result = output.keep_renewing() => result,
                 result = output.respond_to_pings() => result,

@@ -14,6 +14,7 @@ use clap::Parser;
 use holdfast::server::{self, Listeners};
 use holdfast_api::client::{Client, ClientBuilder, TlsOptions};
 use holdfast_core::NodeId;
+use holdfast_node::NodeEnd;
 use holdfast_node::config::{NodeConfig, ServeArgs};
 use holdfast_runtime::exit::{ExitReason, Fatal};
 use holdfast_tests::harness::{Access, AccessMode, GrpcClient, Security, Server, http_builder};
@@ -49,6 +50,8 @@ pub struct NodeProcess {
     /// The number of disk faults that may stop it, and whether this process has met one.
     pub fatal_faults: u32,
     pub may_exit: Arc<AtomicBool>,
+    /// The hosts of its `--standby-of` at the next start.
+    pub standby_of: Vec<HostId>,
 }
 
 pub struct Cluster {
@@ -90,15 +93,23 @@ impl Cluster {
                 host.drift = drift;
                 host.disk.sync_time = cluster.settings.sync_time.clone();
             });
-            cluster.start_node(host);
-            tokio::task::spawn_local(async move {
-                loop {
-                    tokio::time::sleep(random_ms(500..1_500)).await;
-                    cluster.restart_if_dead(host);
-                }
-            });
+            if host == os::STANDBY {
+                cluster.node(host).standby_of = cluster.hosts().collect();
+            }
+            cluster.keep_running(host);
         }
         cluster
+    }
+
+    /// Starts a node, and restarts it whenever it has exited.
+    pub fn keep_running(&'static self, host: HostId) {
+        self.start_node(host);
+        tokio::task::spawn_local(async move {
+            loop {
+                tokio::time::sleep(random_ms(500..1_500)).await;
+                self.restart_if_dead(host);
+            }
+        });
     }
 
     pub fn hosts(&self) -> RangeInclusive<HostId> {
@@ -156,9 +167,11 @@ impl Cluster {
                 // Only a node that belongs to no cluster gives up on a full disk.
                 let lacks_space =
                     exit == ExitReason::DiskFull || (is_new && reason.contains("No space left"));
+                // An old member that cannot reach its successor does not start.
+                let lacks_successor = exit == ExitReason::DataForeign && reason.contains("--standby-of");
                 check!(
                     "exit",
-                    lacks_space || (is_disk && may_exit.load(Ordering::Relaxed)),
+                    lacks_space || lacks_successor || (is_disk && may_exit.load(Ordering::Relaxed)),
                     "n{host} exited with {exit:?}: {reason}"
                 );
                 Goal::NodeExited.reach();
@@ -178,7 +191,8 @@ impl Cluster {
             4 * heartbeat_ms,
             8 * heartbeat_ms
         );
-        if host == 1 || self.settings.keeps_first_level {
+        let standby_of = self.node(host).standby_of.clone();
+        if (host == 1 && standby_of.is_empty()) || self.settings.keeps_first_level {
             text += &format!(" --max-cluster-level {}", self.settings.first_level);
         }
         if self.settings.has(Feature::Etcd) {
@@ -187,8 +201,8 @@ impl Cluster {
         if self.settings.has(Feature::Zookeeper) {
             text += &format!(" --zookeeper-listen {ip}:2181");
         }
-        if host == os::STANDBY {
-            let urls = Vec::from_iter(self.hosts().map(|host| self.url(host)));
+        if !standby_of.is_empty() {
+            let urls = Vec::from_iter(standby_of.into_iter().map(|host| self.url(host)));
             text += &format!(" --standby-of {} --standby-plaintext", urls.join(","));
             text.extend(self.security.iter().map(|(security, _)| {
                 let token = security.admin_token_file();
@@ -289,10 +303,16 @@ fn use_cheap_keys(security: &Security) -> anyhow::Result<()> {
 async fn serve(host: HostId, config: NodeConfig, stop: CancellationToken) -> Result<(), Fatal> {
     let mut node = server::start(Listeners::bind(&config)?, config).await?;
     NODES.lock().expect("a panic ends the process").insert(node.service().node_id(), host);
-    let Some(fatal) = stop.run_until_cancelled(node.failed()).await else {
-        return node.stop().await;
-    };
-    // The first failure decides the exit code.
-    let _ = node.end().await;
-    Err(fatal)
+    match stop.run_until_cancelled(node.ended()).await {
+        None => node.stop().await,
+        Some(NodeEnd::StartsOver) => {
+            Goal::StartedOver.reach();
+            node.end().await
+        }
+        Some(NodeEnd::Failed(fatal)) => {
+            // The first failure decides the exit code.
+            let _ = node.end().await;
+            Err(fatal)
+        }
+    }
 }

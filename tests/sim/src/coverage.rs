@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use holdfast_core::domain::{
-    Command, EtcdCommand, HistoryCommand, LockCommand, OperatingCommand, TreeAction,
+    Command, EtcdCommand, HistoryCommand, LockCommand, OperatingCommand, SuccessionCommand, TreeAction,
 };
 use serde::{Deserialize, Serialize};
 use strum::VariantArray;
@@ -81,6 +81,15 @@ pub enum Goal {
     Retired,
     Resumed,
     QuietPeriodEnded,
+    StandbyNoted,
+    HandedOver,
+    TookOverByPlan,
+    TookOverByForce,
+    LeasesLimited,
+    /// A node of a replaced cluster became a standby by itself.
+    StartedOver,
+    /// A replaced cluster served again, while its successor was down.
+    OldPrimaryServed,
     /// A standby needed another base.
     StandbyReloaded,
     LockKeptInSwitchover,
@@ -184,6 +193,13 @@ pub fn count_command(command: &Command) {
         Command::Operate(OperatingCommand::Retire) => Goal::Retired,
         Command::Operate(OperatingCommand::Resume) => Goal::Resumed,
         Command::Operate(OperatingCommand::Quiet { .. }) => Goal::QuietPeriodEnded,
+        Command::Succession(step) => match step {
+            SuccessionCommand::NoteStandby { .. } => Goal::StandbyNoted,
+            SuccessionCommand::HandOver(_) => Goal::HandedOver,
+            SuccessionCommand::TakeOver(takeover) if takeover.forced.is_some() => Goal::TookOverByForce,
+            SuccessionCommand::TakeOver(_) => Goal::TookOverByPlan,
+            SuccessionCommand::LimitLeases { .. } => Goal::LeasesLimited,
+        },
         Command::Tree(tree) => match tree.action {
             TreeAction::Create => Goal::CreateTree,
             TreeAction::Connect { .. } => Goal::ConnectToTree,

@@ -38,7 +38,7 @@ pub enum Feature {
     Administration,
     /// Encryption at rest, which is turned on and rotated during storms.
     Encryption,
-    /// A standby in another region, which half of these seeds promote in the end.
+    /// A standby in another region, which most of these seeds promote in the end, or switch to.
     Standby,
     /// A history for the linearizability checker.
     History,
@@ -76,6 +76,8 @@ pub enum Focus {
     LateMessages,
     /// A standby follows for a short while, and is promoted.
     Promotion,
+    /// An administrator switches between two regions, by plan and by force.
+    Regions,
 }
 
 impl Focus {
@@ -93,7 +95,7 @@ impl Focus {
                 &[Feature::Keys, Feature::Prefixes, Feature::Schemas, Feature::Watches]
             }
             Self::LateMessages => &[Feature::SingleAttempts],
-            Self::Promotion => &[Feature::Keys, Feature::Standby],
+            Self::Promotion | Self::Regions => &[Feature::Keys, Feature::Standby],
             Self::HungDisks => &[Feature::Locks, Feature::LateKeepalives],
             Self::SlowValidation => &[Feature::Locks, Feature::Schemas],
         }

@@ -49,7 +49,8 @@ impl Client {
     /// # Errors
     /// [`ClientError`] if no endpoint starts sending a backup.
     pub async fn back_up(&self, query: &SnapshotQuery) -> Result<Answer<Backup>, ClientError> {
-        self.download(path::CLUSTER_SNAPSHOT.to_owned() + &query.to_query_string(), true).await
+        self.download(path::CLUSTER_SNAPSHOT.to_owned() + &query.to_query_string(), HeaderMap::new(), true)
+            .await
     }
 
     /// Starts downloading the entries after a standby's last one, or its base if it has none. Only a standby can use them.
@@ -59,17 +60,36 @@ impl Client {
         standby: NodeId,
         after: Option<&str>,
     ) -> Result<Answer<Backup>, ClientError> {
+        self.follow_log_from(standby, None, after).await
+    }
+
+    /// Like [`Self::follow_log`], for a standby that names its API address.
+    #[doc(hidden)]
+    pub async fn follow_log_from(
+        &self,
+        standby: NodeId,
+        address: Option<&str>,
+        after: Option<&str>,
+    ) -> Result<Answer<Backup>, ClientError> {
+        let address = address.and_then(|address| address.parse().ok());
+        let headers = HeaderMap::from_iter(
+            address.map(|address| (super::header_name(crate::header::STANDBY_ADDRESS), address)),
+        );
         let path_and_query = match after {
             Some(after) => format!("{}?standby={standby}&after={after}", path::CLUSTER_LOG),
             None => format!("{}?standby={standby}", path::CLUSTER_LOG_BASE),
         };
         // A standby chooses the next endpoint itself.
-        self.download(path_and_query, false).await
+        self.download(path_and_query, headers, false).await
     }
 
-    async fn download(&self, path_and_query: String, retries: bool) -> Result<Answer<Backup>, ClientError> {
-        let request =
-            WireRequest { method: Method::GET, path_and_query, headers: HeaderMap::new(), body: None };
+    async fn download(
+        &self,
+        path_and_query: String,
+        headers: HeaderMap,
+        retries: bool,
+    ) -> Result<Answer<Backup>, ClientError> {
+        let request = WireRequest { method: Method::GET, path_and_query, headers, body: None };
         let deadline = CallDeadline::after(self.timeouts.overall);
         let mut endpoint = self.transport.current();
         let mut attempts = 0;

@@ -1,4 +1,4 @@
-//! Calls on the operating state of a cluster.
+//! Calls on the operating state of a cluster, and on its succession.
 
 use reqwest::Method;
 
@@ -6,6 +6,7 @@ use crate::{
     client::{Answer, Call, Client, ClientError, Replay},
     operating::{OperatingRequest, OperatingView, RaiseRevisionRequest},
     path,
+    succession::{HandoverRequest, JoinRequest, SuccessionView, SwitchoverRequest, SwitchoverView},
 };
 
 impl Client {
@@ -31,5 +32,50 @@ impl Client {
     ) -> Result<Answer<OperatingView>, ClientError> {
         let call = Call::new(Method::POST, path::CLUSTER_REVISION.to_owned(), Replay::ById);
         self.json(call.with_json(request)).await
+    }
+
+    /// Returns the cluster's predecessors and successor, as far as the responding node knows them. Needs the role `backup`.
+    ///
+    /// # Errors
+    /// Any [`ClientError`].
+    pub async fn succession(&self) -> Result<Answer<SuccessionView>, ClientError> {
+        self.json(Call::get(path::CLUSTER_SUCCESSION.to_owned())).await
+    }
+
+    /// Names the cluster's only successor. Succeeds without a change if it has that one.
+    ///
+    /// # Errors
+    /// `membership-changed` if it has another, or any other [`ClientError`].
+    pub async fn hand_over(&self, request: &HandoverRequest) -> Result<Answer<SuccessionView>, ClientError> {
+        self.json(
+            Call::new(Method::POST, path::CLUSTER_SUCCESSION.to_owned(), Replay::ById).with_json(request),
+        )
+        .await
+    }
+
+    /// Makes the standby at this client's endpoint the successor of its primary. Succeeds without a change if it has become that.
+    ///
+    /// # Errors
+    /// `not-caught-up` if a check fails, or any other [`ClientError`].
+    pub async fn switch_over(
+        &self,
+        request: &SwitchoverRequest,
+    ) -> Result<Answer<SwitchoverView>, ClientError> {
+        self.json(
+            Call::new(Method::POST, path::CLUSTER_SWITCHOVER.to_owned(), Replay::ById).with_json(request),
+        )
+        .await
+    }
+
+    /// Makes the standby at this client's endpoint wait to be added to the cluster that it follows, with its data.
+    ///
+    /// # Errors
+    /// `not-caught-up` if it does not follow that cluster, or any other [`ClientError`].
+    pub async fn prepare_to_join(
+        &self,
+        request: &JoinRequest,
+    ) -> Result<Answer<SuccessionView>, ClientError> {
+        self.json(Call::new(Method::POST, path::CLUSTER_JOIN.to_owned(), Replay::ById).with_json(request))
+            .await
     }
 }

@@ -269,7 +269,7 @@ pub(super) async fn put(args: PutArgs, target: &ClientTarget) -> Result<(), Fata
     let client = message.client(target.client());
     if ttl.is_some() {
         // Nobody renews this session, so the key expires with it.
-        let name = Some("config put --ttl".to_owned());
+        let name = Some(holdfast_types::limits::KEY_TTL_SESSION_NAME.to_owned());
         let request = SessionRequest { ttl_ms: ttl, name, ..SessionRequest::default() };
         session = Some(client.post_session(&request).await.map_err(failed)?.value.id);
     }

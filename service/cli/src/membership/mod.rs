@@ -117,6 +117,33 @@ impl ClusterClient {
         self.endpoints.only(&urls).map(Self::new)
     }
 
+    /// Returns the endpoints of the active cluster, if the first one that responds leads to a standby or a retired cluster.
+    pub(crate) async fn of_active_cluster(&self) -> Result<Self, Fatal> {
+        let is_passive = |health: &ClusterHealth| {
+            health.standby.is_some() || health.operating.is_some_and(|state| state.retired)
+        };
+        let all = Self::new(self.endpoints.clone());
+        if self.client().endpoints().count() == 1 {
+            return Ok(all);
+        }
+        // The command itself reports a failure, and its retries.
+        let first = self.endpoints.quietly()?.client().with_deadline(LEADER_DEADLINE).cluster_health().await;
+        if !first.is_ok_and(|first| is_passive(&first.value)) {
+            return Ok(all);
+        }
+        let found = self.health_of_each().await;
+        let is_active =
+            |health: &ClusterHealth| !is_passive(health) && health.status.cluster.cluster_id.is_some();
+        let active = found.iter().filter(|(_, health)| health.as_ref().is_some_and(is_active));
+        let urls = Vec::from_iter(active.map(|(url, _)| *url));
+        if urls.is_empty() { Ok(all) } else { self.endpoints.only(&urls).map(Self::new) }
+    }
+
+    /// Returns a client for one node, with the same credentials.
+    pub(crate) fn at_node(&self, address: &str) -> Result<Self, Fatal> {
+        self.endpoints.at_node(address).map(Self::new)
+    }
+
     /// Returns the status at each endpoint, or `None` for one that does not report it. A single endpoint is not asked, because
     /// there is nothing to compare.
     pub(crate) async fn health_of_each(&self) -> Vec<(&str, Option<ClusterHealth>)> {

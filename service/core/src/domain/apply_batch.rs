@@ -10,7 +10,8 @@ use crate::domain::machine::{Machine, OldestTimes};
 use crate::domain::shortcuts::Shortcuts;
 use crate::domain::tables::overlay::Overlay;
 use crate::domain::{
-    Applied, Changes, Fault, Meta, OperatingState, Proposal, StateHash, Table, Tables, tables::key,
+    Applied, Changes, Fault, Meta, OperatingState, Proposal, StateHash, Succession, Table, Tables,
+    tables::key,
 };
 use crate::{LeaderId, NodeId, Revision};
 
@@ -25,6 +26,8 @@ pub struct Batch<'a, T> {
     /// Copied at the first change.
     pub(crate) policy: Arc<Policy>,
     pub(crate) operating: OperatingState,
+    /// Copied at the first change.
+    pub(crate) succession: Arc<Succession>,
     pub(crate) oldest: OldestTimes,
     pub(crate) shortcuts: Shortcuts,
 }
@@ -55,6 +58,7 @@ impl<'a, T: Tables> Batch<'a, T> {
             meta: &mut self.meta,
             policy: &mut self.policy,
             operating: &mut self.operating,
+            succession: &mut self.succession,
             oldest: &mut self.oldest,
             shortcuts: &mut self.shortcuts,
             events: Vec::new(),
@@ -102,6 +106,7 @@ impl<'a, T: Tables> Batch<'a, T> {
         self.machine.meta = self.meta;
         self.machine.policy = self.policy;
         self.machine.operating = self.operating;
+        self.machine.succession = self.succession;
         self.machine.shortcuts = self.shortcuts;
         self.machine.oldest = self.oldest;
         self.machine.low_water_marks.clone_from(self.rows.low_water_marks());

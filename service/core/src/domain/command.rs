@@ -132,6 +132,8 @@ pub enum Command {
         /// The acquire.
         command: Box<Self>,
     },
+    /// Names the cluster's successor, or makes the state that of a successor.
+    Succession(crate::domain::SuccessionCommand),
 }
 
 /// The parts of a config write that need cluster level 2.

@@ -11,7 +11,7 @@ use crate::domain::shortcuts::Shortcuts;
 use crate::domain::tables::overlay::Overlay;
 use crate::domain::{
     Applied, Change, Command, EndReason, Event, Fault, LockRef, Meta, OperatingState, Outcome, Proposal,
-    Rejection, Settings, Success, Tables, View,
+    Rejection, Settings, Success, Succession, Tables, View,
 };
 use crate::{LeaderId, NamespaceName, Revision};
 
@@ -22,6 +22,7 @@ pub(crate) struct Entry<'e, 'a, T> {
     pub(crate) meta: &'e mut Meta,
     pub(crate) policy: &'e mut Arc<Policy>,
     pub(crate) operating: &'e mut OperatingState,
+    pub(crate) succession: &'e mut Arc<Succession>,
     pub(crate) oldest: &'e mut OldestTimes,
     pub(crate) shortcuts: &'e mut Shortcuts,
     pub(crate) events: Vec<Event>,
@@ -57,8 +58,8 @@ impl<'a, T: Tables> Entry<'_, 'a, T> {
         self.meta.level = self.meta.level.max(*level);
         self.meta.time = self.meta.time.max(*time);
 
-        if self.operating.is_retired {
-            // Even the end of a lock delay must wait: it could grant a lock that the successor knows nothing of.
+        if self.operating.is_retired || command.begins_history() {
+            // Even the end of a lock delay must wait: it could grant a lock that the other cluster knows nothing of.
             let outcome = match self.check_requester(command)? {
                 Some(rejection) => Err(rejection),
                 None if command.works_when_retired() => self.execute(leader, command, None)?,
@@ -135,6 +136,7 @@ impl<'a, T: Tables> Entry<'_, 'a, T> {
                 self.set_encryption_key(Some(*fingerprint)).map(|()| Ok(Success::Done))
             }
             Command::Operate(command) => self.operate(*command),
+            Command::Succession(command) => self.succeed(command),
             Command::PutConfig(_)
             | Command::DeleteConfig(_)
             | Command::RollbackConfig(_)

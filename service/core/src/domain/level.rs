@@ -37,6 +37,8 @@ impl Level {
     pub const HOLDS: Self = Self(5);
     /// The level at which claims pass a lock set that waits for a maintenance hold, and a wait can name the claims that it keeps.
     pub const SUSPENSION: Self = Self(6);
+    /// The level at which a cluster records its predecessors and its successor. It is the same one.
+    pub const SUCCESSION: Self = Self::SUSPENSION;
 
     /// Checks that a build that supports levels up to `supported` can use data of this level.
     ///
@@ -101,6 +103,7 @@ impl Command {
             Self::History(_) | Self::HoldLock { .. } => (Level::HISTORY, true),
             Self::Tree(tree) => (tree.level(), true),
             Self::Lock(_) | Self::SetEncryptionKey { .. } | Self::Operate(_) => (Level::HOLDS, true),
+            Self::Succession(_) => (Level::SUCCESSION, true),
         };
         let level = if has_only_paths { level } else { Level::ETCD };
         level.max(self.level_of_lock_names().unwrap_or(Level::FIRST))

@@ -9,16 +9,17 @@ use crate::domain::low_water_marks::LowWaterMarks;
 use crate::domain::shortcuts::Shortcuts;
 use crate::domain::tables::overlay::Overlay;
 use crate::domain::{
-    Fault, LEVEL, Level, Meta, OperatingState, Table, Tables, View, tables::key, tables::record,
+    Fault, LEVEL, Level, Meta, OperatingState, Succession, Table, Tables, View, tables::key, tables::record,
 };
 
-/// Applies entries. It holds only the decoded [`Meta`] row, the policy, the operating state, and bounds and caches derived from the
+/// Applies entries. It holds only the decoded [`Meta`] row, the policy, the operating state, the succession, and bounds and caches derived from the
 /// tables. All state is in the tables, so a machine is reloaded whenever they are replaced.
 #[derive(Debug, Clone)]
 pub struct Machine {
     pub(crate) meta: Meta,
     pub(crate) policy: Arc<Policy>,
     pub(crate) operating: OperatingState,
+    pub(crate) succession: Arc<Succession>,
     pub(crate) oldest: OldestTimes,
     pub(crate) low_water_marks: LowWaterMarks,
     pub(crate) shortcuts: Shortcuts,
@@ -104,6 +105,7 @@ impl Machine {
             meta: row.map(|row| record::open(Table::Meta, key::META, &row)).transpose()?.unwrap_or_default(),
             policy: Arc::new(View::new(tables).policy()?),
             operating: View::new(tables).operating_state()?,
+            succession: Arc::new(View::new(tables).succession()?),
             supported,
             oldest: OldestTimes::UNKNOWN,
             low_water_marks: LowWaterMarks::default(),
@@ -131,6 +133,12 @@ impl Machine {
         self.operating
     }
 
+    /// Returns the cluster's predecessors and successor as of the last finished batch.
+    #[must_use]
+    pub const fn succession(&self) -> &Arc<Succession> {
+        &self.succession
+    }
+
     /// Begins a batch over `base`, which must hold exactly the writes of the finished batches. The
     /// machine advances only when the batch is finished; a dropped batch has no effect.
     pub fn batch<'a, T: Tables>(&'a mut self, base: &'a T) -> Batch<'a, T> {
@@ -141,6 +149,7 @@ impl Machine {
         let rows = Overlay::new(base, self.low_water_marks.clone());
         Batch {
             shortcuts: std::mem::take(&mut self.shortcuts),
+            succession: Arc::clone(&self.succession),
             machine: self,
             rows,
             meta,

@@ -42,6 +42,7 @@ mod operating;
 mod replay;
 mod restore;
 mod sessions;
+mod succession;
 mod versions;
 mod znode;
 
@@ -77,6 +78,10 @@ pub use outcome::{Applied, EndReason, Holder, Outcome, Rejection, StuckWait, Suc
 pub use proposal::{FORMAT as PROPOSAL_FORMAT, ProposalError};
 pub use restore::{Lineage, RestoreKind};
 pub use settings::Settings;
+pub use succession::{
+    HandOver, KnownStandby, NewHistory, Predecessor, Succession, SuccessionCommand, SuccessionRejection,
+    Successor, TakeOver,
+};
 pub use tables::record::{FORMAT as ROW_FORMAT, carried_checksum};
 pub use tables::state_hash::{Recount, StateHash};
 pub use tables::table::{Changes, FailureKind, Fault, MemoryTables, Row, RowVisitor, Table, Tables};

@@ -1,14 +1,19 @@
 //! The operating state: whether the cluster has handed over to a successor, and until when it waits for the leases of a
 //! predecessor.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 use crate::domain::entry::Entry;
 use crate::domain::sessions::session::Session;
 use crate::domain::tables::key::{KeyRange, KeyReader};
 use crate::domain::tables::record;
-use crate::domain::{Command, Fault, Outcome, Rejection, SessionSpec, Success, Table, Tables, View};
-use crate::limits::{PAGE_ROWS_MAX, RAISED_REVISION_MAX};
+use crate::domain::{
+    Command, Fault, HandOver, Outcome, Rejection, SessionSpec, Success, SuccessionCommand, Table, Tables,
+    TakeOver, View,
+};
+use crate::limits::{KEY_TTL_SESSION_NAME, PAGE_ROWS_MAX, RAISED_REVISION_MAX};
 use crate::{LogTime, Revision, SessionId};
 
 /// The row of [`Table::OperatingState`]. The default, an active cluster, has none.
@@ -27,7 +32,7 @@ pub struct OperatingState {
 pub enum OperatingCommand {
     /// Freezes the state.
     Retire,
-    /// Ends a retirement.
+    /// Ends a retirement, unless the cluster has a successor.
     Resume,
     /// Replaces the quiet period by one that lasts this long from now. Zero ends it.
     Quiet { period_ms: u64 },
@@ -44,14 +49,44 @@ impl Command {
             Self::Tick
                 | Self::SetEncryptionKey { .. }
                 | Self::Operate(OperatingCommand::Retire | OperatingCommand::Resume)
+                | Self::Succession(SuccessionCommand::HandOver(_) | SuccessionCommand::TakeOver(_))
+        )
+    }
+
+    /// Returns whether it can retire the cluster.
+    #[must_use]
+    pub fn retires(&self) -> bool {
+        matches!(
+            self.inner(),
+            Self::Operate(OperatingCommand::Retire)
+                | Self::Succession(SuccessionCommand::HandOver(HandOver { may_retire: true, .. }))
+        )
+    }
+
+    /// Returns whether it is a forced takeover. That has no events, so whatever follows the state must read it again.
+    #[must_use]
+    pub fn begins_history(&self) -> bool {
+        matches!(
+            self.inner(),
+            Self::Succession(SuccessionCommand::TakeOver(TakeOver { forced: Some(_), .. }))
         )
     }
 }
 
 impl SessionSpec {
-    /// Returns how long after its last keepalive a session can keep others from its locks.
+    /// Returns the parameters of a session that has only a TTL.
     #[must_use]
-    pub const fn exclusion_ms(&self) -> u64 {
+    pub const fn with_ttl(ttl_ms: u64) -> Self {
+        Self { ttl_ms, name: String::new(), labels: BTreeMap::new(), lock_delay_ms: 0 }
+    }
+
+    /// Returns how long after its last keepalive a session can keep others from its locks. One that only lets a key expire has no
+    /// client, and so excludes nobody.
+    #[must_use]
+    pub fn exclusion_ms(&self) -> u64 {
+        if self.name == KEY_TTL_SESSION_NAME {
+            return 0;
+        }
         self.ttl_ms.saturating_add(self.lock_delay_ms)
     }
 }
@@ -70,7 +105,7 @@ impl<T: Tables> View<'_, T> {
             let rows = record::rows(self.tables(), Table::Session, &range, PAGE_ROWS_MAX)?;
             for (row, value) in &rows {
                 let Session { spec, .. } = record::open(Table::Session, row, value)?;
-                if longest.as_ref().is_none_or(|(_, other)| other.exclusion_ms() < spec.exclusion_ms()) {
+                if longest.as_ref().map_or(0, |(_, other)| other.exclusion_ms()) < spec.exclusion_ms() {
                     longest = Some((KeyReader::new(Table::Session, row).last_session()?, spec));
                 }
             }
@@ -85,7 +120,12 @@ impl<T: Tables> Entry<'_, '_, T> {
         let mut state = *self.operating;
         match command {
             OperatingCommand::Retire => state.is_retired = true,
-            OperatingCommand::Resume => state.is_retired = false,
+            OperatingCommand::Resume => {
+                if let Some(rejection) = self.check_no_successor() {
+                    return Ok(Err(rejection));
+                }
+                state.is_retired = false;
+            }
             OperatingCommand::Quiet { period_ms: 0 } => state.quiet_until = LogTime::ZERO,
             OperatingCommand::Quiet { period_ms } => state.quiet_until = self.meta.time.after_ms(period_ms),
             OperatingCommand::RaiseRevision { revision } => {

@@ -457,4 +457,6 @@ pub enum Rejection {
     },
     /// The cluster is retired. Never stored in an idempotency record, and says nothing about an earlier attempt.
     Retired,
+    /// The rules of succession do not allow it.
+    Succession(crate::domain::SuccessionRejection),
 }

@@ -13,7 +13,7 @@
 //! ```
 //!
 //! The restore is applied before the store is served, and all members start from its result; it is
-//! in no log. The invariants do not hold between two batches.
+//! in no log. The invariants do not hold between two batches. A forced takeover takes the same steps in one entry.
 
 use std::collections::BTreeSet;
 
@@ -34,6 +34,15 @@ pub struct Lineage {
     pub revision: Revision,
     /// The only member of the cluster.
     pub member: NodeId,
+    /// Another cluster that it replaces, besides that of the backup.
+    pub also_replaces: Option<String>,
+}
+
+/// The place from which the next step of a restore can continue, without a scan over the rows that it has deleted.
+#[derive(Debug, Default)]
+pub(crate) struct RestoreProgress {
+    /// The row of the last session that has ended.
+    last_session: Option<Vec<u8>>,
 }
 
 /// The kind of a restore. The state that it keeps depends on what the old cluster may have done after the copy.
@@ -69,26 +78,10 @@ impl<T: Tables> Batch<'_, T> {
             "the restored revision is lower than the backup's revision"
         );
 
-        self.meta.cluster_id = Some(lineage.cluster_id.clone());
-        self.meta.history_id = lineage.history_id;
-        self.meta.revision = lineage.revision;
-
-        let more = if kind == RestoreKind::Switchover {
-            self.entry().drop_restored_access(kind)
-        } else {
-            // The old store's writes after the backup are missing, so earlier revisions can be neither
-            // watched nor listed.
-            self.meta.compacted_revision = lineage.revision;
-            self.entry().end_all(kind)?
-        };
+        let more = self.entry().restore_step(kind, lineage, &mut RestoreProgress::default())?;
         if !more {
-            if kind != RestoreKind::Switchover {
-                self.entry().withdraw_restored_rollouts()?;
-            }
-            let active = OperatingState { is_retired: false, ..self.operating };
-            self.entry().set_operating_state(active)?;
-            self.entry().advertise(lineage.member, None);
             self.entry().set_encryption_key(None)?;
+            self.entry().forget_standbys()?;
             self.note_membership(&BTreeSet::from([lineage.member]))?;
         }
         Ok(more)
@@ -96,18 +89,51 @@ impl<T: Tables> Batch<'_, T> {
 }
 
 impl<T: Tables> Entry<'_, '_, T> {
+    /// Does a bounded part of a restore. Returns whether more may be left.
+    pub(crate) fn restore_step(
+        &mut self,
+        kind: RestoreKind,
+        lineage: &Lineage,
+        progress: &mut RestoreProgress,
+    ) -> Result<bool, Fault> {
+        let keeps_sessions = kind == RestoreKind::Switchover;
+        self.rename_cluster(&lineage.cluster_id, keeps_sessions, lineage.also_replaces.as_deref())?;
+        self.meta.history_id = lineage.history_id;
+        self.meta.revision = lineage.revision;
+
+        let more = if keeps_sessions {
+            self.drop_restored_access(kind)
+        } else {
+            // The old store's writes after the backup are missing, so earlier revisions can be neither
+            // watched nor listed.
+            self.meta.compacted_revision = lineage.revision;
+            self.end_all(kind, progress)?
+        };
+        if !more {
+            if !keeps_sessions {
+                self.withdraw_restored_rollouts()?;
+            }
+            self.set_operating_state(OperatingState { is_retired: false, ..*self.operating })?;
+            self.advertise(lineage.member, None);
+        }
+        Ok(more)
+    }
+
     /// Ends a bounded part of the state that does not survive a restore. Returns whether more may
     /// be left.
-    fn end_all(mut self, kind: RestoreKind) -> Result<bool, Fault> {
-        let more = self.end_all_sessions()? || self.drop_all_events()? || self.drop_restored_access(kind);
+    fn end_all(&mut self, kind: RestoreKind, progress: &mut RestoreProgress) -> Result<bool, Fault> {
+        let more =
+            self.end_all_sessions(progress)? || self.drop_all_events()? || self.drop_restored_access(kind);
         self.settle_without_grants()?;
         Ok(more)
     }
 
     /// Ends as many sessions as an expiry may. Returns whether there are more.
-    fn end_all_sessions(&mut self) -> Result<bool, Fault> {
+    fn end_all_sessions(&mut self, progress: &mut RestoreProgress) -> Result<bool, Fault> {
         let revision = self.meta.revision;
-        let rows = record::rows(self.rows, Table::Session, &KeyRange::all(), EXPIRE_SESSIONS_MAX + 1)?;
+        let rest =
+            progress.last_session.clone().map_or_else(KeyRange::all, |last| KeyRange::all().after(last));
+        let rows = record::rows(self.rows, Table::Session, &rest, EXPIRE_SESSIONS_MAX + 1)?;
         let mut owned = 0;
         for (ended, (row, value)) in rows.into_iter().enumerate() {
             let session: Session = record::open(Table::Session, &row, &value)?;
@@ -117,6 +143,7 @@ impl<T: Tables> Entry<'_, '_, T> {
             }
             let id = KeyReader::new(Table::Session, &row).last_session()?;
             self.close_session(&id, session, EndReason::Expired, revision)?;
+            progress.last_session = Some(row);
         }
         Ok(false)
     }

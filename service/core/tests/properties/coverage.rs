@@ -125,6 +125,7 @@ fn name_of_rejection(rejection: &Rejection) -> &'static str {
         | Rejection::CannotDowngrade
         | Rejection::Quiet { .. }
         | Rejection::Retired
+        | Rejection::Succession(_)
         | Rejection::TooManySecretPrefixes => "level 3",
     }
 }

@@ -64,6 +64,7 @@ fn chunks_keep_and_drop_the_same_events_as_single_rows() {
         restore(
             &mut replica,
             &Lineage {
+                also_replaces: None,
                 cluster_id: "restored".to_owned(),
                 history_id: 2,
                 revision,

@@ -284,6 +284,7 @@ fn compare_history(seed: u64) -> (History, bool) {
         if at == restored_at {
             choices.newest += 1;
             let lineage = Lineage {
+                also_replaces: None,
                 cluster_id: "restored".to_owned(),
                 history_id: 2,
                 revision: Revision::new(choices.newest),

@@ -171,11 +171,11 @@ enum Command {
     /// the static tokens, and its quiet period defaults to auto.
     #[command(verbatim_doc_comment)]
     Recover(RecoverArgs),
-    /// Promote a standby, which `holdfast serve --standby-of` runs in another region
+    /// Switch to a standby, which `holdfast serve --standby-of` runs in another region
     #[command(
         subcommand,
         after_help = "Example:
-  holdfast standby promote http://10.1.0.1:7700 --data-dir /var/lib/holdfast/promoted"
+  holdfast standby switchover http://10.1.0.1:7700"
     )]
     Standby(StandbyCommand),
     /// Give up an incomplete or lost end of the log that keeps a stopped node from starting
@@ -303,6 +303,11 @@ pub fn run() -> ExitCode {
         Command::Standby(StandbyCommand::Promote(args)) => {
             run_client_command(globals.at(args.url.clone()), async |target| {
                 standby::promote(&args, &target).await
+            })
+        }
+        Command::Standby(StandbyCommand::Switchover(args)) => {
+            run_client_command(globals.at(args.url.clone()), async |target| {
+                holdfast_cli::switchover::run(args, target).await
             })
         }
         Command::Repair(args) => finish(repair::run(&args)),

@@ -6,6 +6,7 @@ use std::time::Duration;
 use clap::Args;
 use holdfast_api::duration;
 use holdfast_api::terminal::printable;
+use holdfast_cli::switchover::QuietMs;
 use holdfast_core::access::{Binding, Kind, Policy, Spec, SubjectPattern};
 use holdfast_core::domain::RestoreKind;
 use holdfast_core::limits::RAISED_REVISION_MAX;
@@ -19,9 +20,6 @@ use holdfast_runtime::exit::{ExitReason, Fatal};
 use holdfast_runtime::keys::{KeyRing, Secret};
 use holdfast_storage::data_dir::Occupant;
 use holdfast_storage::encryption::Keys;
-
-/// The longest `--quiet-period`. More is a mistake in the unit.
-const QUIET_PERIOD_MAX: Duration = Duration::from_secs(30 * 24 * 3_600);
 
 /// The flags of the new cluster.
 #[derive(Debug, Clone, Args)]
@@ -45,8 +43,9 @@ pub(super) struct NewClusterArgs {
     /// Encrypt the data directory with the first key of this file; start the nodes with the same
     #[arg(long, env = "HOLDFAST_ENCRYPTION_KEY_FILE", value_name = "PATH")]
     encryption_key_file: Option<PathBuf>,
-    /// Store the data unencrypted, although the old cluster, or the replaced directory, encrypted it
-    #[arg(long, conflicts_with = "encryption_key_file")]
+    /// Store the data unencrypted, although the old cluster, or the replaced directory, encrypted it.
+    /// An --encryption-key-file then only reads that directory
+    #[arg(long)]
     plaintext: bool,
 }
 
@@ -61,12 +60,8 @@ fn min_revision(text: &str) -> Result<u64, String> {
 }
 
 fn quiet_period(text: &str) -> Result<QuietPeriod, String> {
-    match duration::parse(text) {
-        _ if text == "auto" => Ok(QuietPeriod::Automatic),
-        Ok(period) if period <= QUIET_PERIOD_MAX => Ok(QuietPeriod::For(period)),
-        Ok(_) => Err("it must be at most 30 days".to_owned()),
-        Err(error) => Err(format!("expected auto or a time: {error}")),
-    }
+    let QuietMs(ms) = holdfast_cli::switchover::quiet_period(text)?;
+    Ok(ms.map_or(QuietPeriod::Automatic, |ms| QuietPeriod::For(Duration::from_millis(ms))))
 }
 
 impl NewClusterArgs {
@@ -75,13 +70,14 @@ impl NewClusterArgs {
         let usage =
             |error: holdfast_node::config::ConfigError| Fatal::new(ExitReason::Usage, error.to_string());
         self.name.as_deref().map(check_name).transpose().map_err(usage)?;
+        let mut keys = Keys::default();
+        if let Some(path) = &self.encryption_key_file {
+            check_key_file_outside(path, &self.data_dir).map_err(usage)?;
+            keys = Keys::new(Some(Secret::fixed(KeyRing::read("encryption-key-file", path)?)));
+        }
         let encryption = match &self.encryption_key_file {
-            Some(path) => {
-                check_key_file_outside(path, &self.data_dir).map_err(usage)?;
-                let keys = Secret::fixed(KeyRing::read("encryption-key-file", path)?);
-                RestoreEncryption::With(Keys::new(Some(keys)))
-            }
-            None if self.plaintext => RestoreEncryption::Plaintext,
+            _ if self.plaintext => RestoreEncryption::Plaintext,
+            Some(_) => RestoreEncryption::With(keys.clone()),
             None => RestoreEncryption::Unspecified,
         };
         Ok(RestoreRequest {
@@ -92,6 +88,8 @@ impl NewClusterArgs {
             name: self.name.clone(),
             etcd_namespace: NamespaceName::default_namespace(),
             encryption,
+            old_keys: keys,
+            drops_tokens: false,
             kind,
             quiet: self.quiet_period.unwrap_or(quiet),
         })
@@ -115,6 +113,7 @@ impl NewClusterArgs {
             | RestoreError::Changed
             | RestoreError::NoStandby
             | RestoreError::NotRetired { .. }
+            | RestoreError::HasSuccessor { .. }
             | RestoreError::EncryptionUnspecified
             | RestoreError::Exhausted(_)
             | RestoreError::Rows(_) => of_source(),
@@ -153,11 +152,13 @@ impl NewClusterArgs {
         } else {
             lines.push("ended     all sessions, with their claims and ephemeral keys".to_owned());
         }
-        flags.extend(
-            self.encryption_key_file.iter().map(|path| format!(" --encryption-key-file {}", path.display())),
-        );
+        let key_file = self.encryption_key_file.iter().filter(|_| !self.plaintext);
+        flags.extend(key_file.map(|path| format!(" --encryption-key-file {}", path.display())));
+        if restored.was_secured() {
+            flags.push_str(" --access enforced, with its TLS, peer key and admin token flags");
+        }
         lines.extend(quiet.iter().flat_map(describe_quiet));
-        lines.extend(policy.iter().flat_map(|policy| describe_policy(policy, request.kind)));
+        lines.extend(policy.iter().flat_map(|policy| describe_policy(policy, request)));
         if let Some(kept) = kept {
             lines.push(format!("kept      {} (the previous data)", kept.display()));
             lines.push(
@@ -176,7 +177,7 @@ impl NewClusterArgs {
     }
 }
 
-fn describe_quiet(Quiet { period_ms, longest, misses_replaced, .. }: &Quiet) -> Vec<String> {
+fn describe_quiet(Quiet { period_ms, longest, misses_replaced, covers_unseen, .. }: &Quiet) -> Vec<String> {
     if *period_ms == 0 {
         return Vec::new();
     }
@@ -193,15 +194,20 @@ fn describe_quiet(Quiet { period_ms, longest, misses_replaced, .. }: &Quiet) -> 
     if *misses_replaced {
         lines.push("          the replaced data is unreadable, so its sessions are unknown".to_owned());
     }
-    lines.push(
-        "          a longer session that this data lacks is not covered; see --quiet-period".to_owned(),
-    );
+    if !covers_unseen {
+        lines.push(
+            "          a longer session that this data lacks is not covered; see --quiet-period".to_owned(),
+        );
+    }
     lines
 }
 
 /// Lists the restored bindings, because an administrator may have deleted some of them since the backup.
-fn describe_policy(policy: &Policy, kind: RestoreKind) -> Vec<String> {
-    let tokens = if kind == RestoreKind::Backup { "all static tokens, and " } else { "" };
+fn describe_policy(
+    policy: &Policy,
+    &RestoreRequest { kind, drops_tokens, .. }: &RestoreRequest<'_>,
+) -> Vec<String> {
+    let tokens = if kind == RestoreKind::Backup || drops_tokens { "all static tokens, and " } else { "" };
     let mut lines = vec![format!("dropped   {tokens}the bindings that a controller manages")];
     if kind == RestoreKind::Switchover {
         return lines;
@@ -225,7 +231,11 @@ fn describe_policy(policy: &Policy, kind: RestoreKind) -> Vec<String> {
 fn directory_in_use(data_dir: &Path, occupant: &Occupant, advice: &str) -> Fatal {
     let whose = match occupant {
         Occupant::Restored(node, _) => {
-            format!("it contains an earlier restore for node {}, which was never started", node.node_id)
+            let cluster = node.cluster_id.as_deref().unwrap_or_default();
+            format!(
+                "it contains an earlier restore for node {} of cluster {cluster}, which was never started",
+                node.node_id
+            )
         }
         Occupant::Node(node) => {
             let cluster = node

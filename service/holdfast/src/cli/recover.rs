@@ -6,8 +6,9 @@ use clap::Args;
 use holdfast_api::terminal::printable;
 use holdfast_cli::output;
 use holdfast_cli::survey::running_members;
+use holdfast_core::access::Kind;
 use holdfast_core::domain::RestoreKind;
-use holdfast_node::backup::{QuietPeriod, RestoreRequest, Survivor, earlier_rebuild};
+use holdfast_node::backup::{QuietPeriod, Restoration, RestoreRequest, Survivor, earlier_rebuild};
 use holdfast_node::data_refused;
 use holdfast_runtime::exit::{ExitReason, Fatal};
 use holdfast_storage::data_dir::{self, NodeIdentity, Occupant};
@@ -33,6 +34,9 @@ pub(super) struct RecoverArgs {
     /// Use this backup instead of the directory's data: a file or an s3:// URL
     #[arg(long, value_name = "FILE", requires = "cluster_id", group = "mode")]
     from_backup: Option<PathBuf>,
+    /// Delete the backup's static tokens, as `restore` does, because some may have been revoked since
+    #[arg(long, requires = "from_backup")]
+    drop_tokens: bool,
     /// Only move the old data aside, so that the node can join the new cluster
     #[arg(long, requires = "cluster_id", group = "mode")]
     set_aside: bool,
@@ -52,8 +56,13 @@ pub(super) struct RecoverArgs {
 pub(super) fn run(args: &RecoverArgs) -> Result<(), Fatal> {
     let dir = &args.cluster.data_dir;
     let occupant = Occupant::of(dir).map_err(|error| data_refused(&error))?;
-    if let (Some(Occupant::Node(node)), Some(expected)) = (&occupant, &args.cluster_id) {
-        check_cluster(dir, node, expected)?;
+    match (&occupant, &args.cluster_id) {
+        (Some(Occupant::Node(node)), Some(expected)) => check_cluster(dir, node, expected)?,
+        // The step for the other members must not undo the recovery on this one.
+        (Some(Occupant::Restored(node, _)), Some(expected)) if args.set_aside => {
+            check_cluster(dir, node, expected)?
+        }
+        _ => {}
     }
     if args.set_aside {
         return set_aside(dir, occupant.as_ref());
@@ -72,10 +81,24 @@ pub(super) fn run(args: &RecoverArgs) -> Result<(), Fatal> {
         }
         // The result of an earlier attempt must not be set aside, and `restore` recognizes it.
         let replace = matches!(occupant, Some(Occupant::Node(_) | Occupant::Unusable(_)));
-        let request = RestoreRequest { replace, ..request };
-        return restore_file(file, &args.source, &args.cluster, &request, "use --set-aside first");
+        let request = RestoreRequest { replace, drops_tokens: args.drop_tokens, ..request };
+        let advice = "use --set-aside first, with the --cluster-id of that data";
+        let restored = restore_file(file, &args.source, &args.cluster, &request, advice)?;
+        warn_of_tokens(&restored);
+        return Ok(());
     }
     rebuild(args, &request, occupant)
+}
+
+fn warn_of_tokens(restored: &Restoration) {
+    let tokens = restored.policy.iter().flat_map(|policy| policy.records(Kind::Token));
+    let names = Vec::from_iter(tokens.map(|token| token.record.name.as_str())).join(", ");
+    if !names.is_empty() {
+        output::warning(&format!(
+            "these static tokens are valid again, even if they were revoked after the backup: {}; --drop-tokens deletes them",
+            printable(&names)
+        ));
+    }
 }
 
 fn check_cluster(dir: &Path, node: &NodeIdentity, expected: &str) -> Result<(), Fatal> {
@@ -88,7 +111,7 @@ fn check_cluster(dir: &Path, node: &NodeIdentity, expected: &str) -> Result<(), 
     }
 }
 
-/// Refuses while the old cluster can still serve. A standby knows only the members of its primary, which its promotion
+/// Refuses while the old cluster or its successor can still serve. A standby knows only the members of its primary, which its promotion
 /// retires.
 fn check_no_quorum(args: &RecoverArgs, survivor: &Survivor) -> Result<(), Fatal> {
     let Some(cluster_id) = args.cluster_id.as_deref().filter(|_| !args.force && !survivor.is_standby) else {
@@ -97,7 +120,17 @@ fn check_no_quorum(args: &RecoverArgs, survivor: &Survivor) -> Result<(), Fatal>
     // A recovery from this log reports its damage.
     let voters = survivor.voter_addresses().unwrap_or_default();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let running = runtime.map_err(|error| no_runtime(&error))?.block_on(running_members(&voters, cluster_id));
+    let runtime = runtime.map_err(|error| no_runtime(&error))?;
+    if let Some((successor, api)) = survivor.successor().unwrap_or_default()
+        && !runtime.block_on(running_members(std::slice::from_ref(&api), &successor)).is_empty()
+    {
+        let reason = format!(
+            "cluster {cluster_id} has handed over to cluster {successor}, which runs at {api}; nothing was changed\n  \
+             next:  to follow it, start this node with --standby-of; else stop it first, or use --force"
+        );
+        return Err(Fatal::new(ExitReason::Conflict, reason));
+    }
+    let running = runtime.block_on(running_members(&voters, cluster_id));
     if running.len() <= voters.len() / 2 {
         return Ok(());
     }

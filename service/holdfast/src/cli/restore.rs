@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use holdfast_backup::ChecksumReader;
-use holdfast_cli::output;
 use holdfast_cli::progress::ByteProgress;
+use holdfast_cli::{confirm, output};
 use holdfast_core::NamespaceName;
 use holdfast_core::domain::RestoreKind;
 use holdfast_node::backup::{
@@ -40,6 +40,9 @@ pub(super) struct RestoreArgs {
     /// otherwise fencing tokens can repeat
     #[arg(long = "move")]
     is_move: bool,
+    /// Do not ask on a terminal if there is no --quiet-period
+    #[arg(long, short)]
+    yes: bool,
     /// Namespace for the keys of an etcd snapshot; start the nodes with the same
     #[arg(long, env = "HOLDFAST_ETCD_NAMESPACE", value_name = "NAME", default_value = "default", value_parser = |name: &str| NamespaceName::new(name))]
     etcd_namespace: NamespaceName,
@@ -52,18 +55,16 @@ pub(super) struct RestoreArgs {
 /// # Errors
 /// [`Fatal`] with the cause. Nothing has then been changed.
 pub(super) fn run(args: RestoreArgs) -> Result<(), Fatal> {
-    let RestoreArgs { file, cluster, force, is_move, etcd_namespace, source } = args;
+    let RestoreArgs { file, cluster, force, is_move, yes, etcd_namespace, source } = args;
     let request = cluster.request(RestoreKind::Backup, QuietPeriod::Unspecified)?;
     let request = RestoreRequest { replace: force, is_move, etcd_namespace, ..request };
     let advice = "use another directory, or --force to move the existing data aside";
-    restore_file(&file, &source, &cluster, &request, advice)?;
     if cluster.quiet_period.is_none() && !is_move {
-        output::warning(
-            "the new cluster can grant a lock while its holder in the old one is still working; start it only after all old \
-             leases have run out, or restore again with --force --quiet-period auto",
-        );
+        let risk = "without --quiet-period, the new cluster can grant a lock while its holder in the old one is still working; \
+                    start it only after all old leases have run out, or restore with --quiet-period auto";
+        confirm::accept_risk(risk, yes)?;
     }
-    Ok(())
+    restore_file(&file, &source, &cluster, &request, advice).map(drop)
 }
 
 /// Restores a file, and prints the result. `advice` is for a directory that is in use.
@@ -73,7 +74,7 @@ pub(super) fn restore_file(
     cluster: &NewClusterArgs,
     request: &RestoreRequest<'_>,
     advice: &str,
-) -> Result<(), Fatal> {
+) -> Result<Restoration, Fatal> {
     let identities = source.identities()?;
     let location = source::location(file)?;
     let origin =
@@ -95,7 +96,13 @@ pub(super) fn restore_file(
     drop(progress);
     let restored =
         restored.map_err(|error| cluster.failed(&error, advice, || unusable("restore", file, &error)))?;
-    output::bytes((describe_source(&restored, request) + &cluster.describe(&restored, request)).as_bytes())
+    output::bytes((describe_source(&restored, request) + &cluster.describe(&restored, request)).as_bytes())?;
+    if restored.was_secured() {
+        output::warning(
+            "the old cluster was secured; a node that starts without --access enforced opens its data to any client",
+        );
+    }
+    Ok(restored)
 }
 
 /// Returns the error for a backup that cannot be used.
@@ -114,7 +121,9 @@ pub(super) fn exit_reason(error: &RestoreError) -> ExitReason {
             .and_then(|cause| cause.downcast_ref())
             .map_or(ExitReason::Refused, |fatal: &Fatal| fatal.exit),
         RestoreError::EncryptionUnspecified => ExitReason::Usage,
-        RestoreError::NoStandby | RestoreError::NotRetired { .. } => ExitReason::Conflict,
+        RestoreError::NoStandby | RestoreError::NotRetired { .. } | RestoreError::HasSuccessor { .. } => {
+            ExitReason::Conflict
+        }
         RestoreError::Backup(_)
         | RestoreError::Changed
         | RestoreError::Exhausted(_)

@@ -1,7 +1,11 @@
 //! `holdfast serve`: runs one node until a stop signal arrives.
 
+use std::os::unix::process::CommandExt as _;
+use std::process::Command;
+
 use futures_util::FutureExt as _;
 use holdfast_cli::signal::StopSignal;
+use holdfast_node::NodeEnd;
 use holdfast_node::config::{AccessMode, NodeConfig, ServeArgs};
 use holdfast_runtime::exit::{ExitReason, Fatal};
 use tokio::signal::unix::{SignalKind, signal};
@@ -79,24 +83,40 @@ pub(super) async fn run(args: ServeArgs) -> Result<(), Fatal> {
         version = env!("CARGO_PKG_VERSION"),
         "node started"
     );
-    let failed = tokio::select! {
+    let end = tokio::select! {
         () = stop.received() => None,
-        fatal = node.failed() => Some(fatal),
+        end = node.ended() => Some(end),
         never = systemd::report_ready(service).then(|()| std::future::pending()) => never,
     };
-    match failed {
+    match end {
         None => {
             tracing::info!("stopping");
             node.stop().await?;
             tracing::info!("stopped");
             Ok(())
         }
-        Some(fatal) => {
+        Some(NodeEnd::StartsOver) => {
+            node.end().await?;
+            telemetry::flush();
+            Err(start_again())
+        }
+        Some(NodeEnd::Failed(fatal)) => {
             // The first failure decides the exit code.
             let _ = node.end().await;
             Err(fatal)
         }
     }
+}
+
+/// Replaces this process by a new one with the same id and arguments, so that a supervisor notices nothing.
+fn start_again() -> Fatal {
+    let mut args = std::env::args_os();
+    // The path is valid even if the program's file was replaced.
+    let error = Command::new("/proc/self/exe").arg0(args.next().unwrap_or_default()).args(args).exec();
+    Fatal::new(
+        ExitReason::ConsensusStopped,
+        format!("cannot start again as a standby: {error}; start the node once more"),
+    )
 }
 
 /// Describes the access that an open node's configuration leaves unprotected.

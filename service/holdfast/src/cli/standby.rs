@@ -1,30 +1,58 @@
-//! `holdfast standby promote`: makes the data directory of a new cluster from a standby.
+//! The subcommands of `holdfast standby`, and `promote`, which makes the data directory of a new cluster from a standby.
+
+use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use holdfast_api::ErrorCode;
 use holdfast_api::client::{AttemptError, ClientError};
+use holdfast_api::cluster::NodeId;
 use holdfast_api::query::{Consistency, SnapshotQuery};
+use holdfast_api::succession::{HandoverRequest, SuccessorView};
 use holdfast_api::terminal::printable;
 use holdfast_cli::progress::ByteProgress;
+use holdfast_cli::switchover::SwitchoverArgs;
 use holdfast_cli::target::ClientTarget;
 use holdfast_cli::{output, standby};
 use holdfast_core::domain::RestoreKind;
-use holdfast_node::backup::{Manifest, Promotion, QuietPeriod, RestoreError};
+use holdfast_node::backup::{
+    BackupError, BackupItem, Manifest, Promotion, QuietPeriod, RestoreError, Unpacker,
+};
+use holdfast_node::data_refused;
 use holdfast_runtime::exit::{ExitReason, Fatal};
+use holdfast_storage::data_dir::{AwaitedHandover, Occupant};
 
 use crate::cli::new_cluster::NewClusterArgs;
 use crate::cli::restore::exit_reason;
 
 const WHAT: &str = "promote the standby";
 const FORCE: &str = "if the primary is lost, make sure that no client reaches it, and repeat with --force";
+const FORCE_AGAIN: &str = "use that cluster; only if it is lost, repeat with --force";
+/// The time in which a standby confirms that it has all writes of a primary that serves.
+const ASK_TIMEOUT: Duration = Duration::from_secs(2);
+/// The timeout of one attempt at a handover, which the standby passes on to its primary.
+const RELAY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The subcommands of `holdfast standby`.
 #[derive(Debug, Subcommand)]
 pub(super) enum StandbyCommand {
-    /// Create the first node of a new cluster from a standby
+    /// Make a running standby the successor of its primary
     ///
-    /// Retire the primary first, with `holdfast cluster retire`. Then nothing is lost, and
-    /// sessions, locks and watches go on. The standby is not changed, so you can repeat or
-    /// rehearse this, but only one result may ever get clients. It needs the role backup.
+    /// The standby runs its checks, has the primary hand over, and then leads a new cluster at the
+    /// same address. Nothing is lost, and sessions, locks and watches go on. If the command fails
+    /// or is interrupted, repeat it. It needs the role admin, and cluster level 6.
+    #[command(
+        verbatim_doc_comment,
+        after_help = "Examples:
+  holdfast standby switchover http://10.1.0.1:7700 --dry-run
+  holdfast standby switchover http://10.1.0.1:7700 http://10.1.0.2:7700 http://10.1.0.3:7700
+  holdfast standby switchover http://10.1.0.1:7700 --force"
+    )]
+    Switchover(SwitchoverArgs),
+    /// Copy a standby into the data directory of a new cluster
+    ///
+    /// Prefer `switchover`, which needs no copy and no restart. Retire the primary first, with
+    /// `holdfast cluster retire`. From cluster level 6 on, the primary records the copy as its
+    /// only successor. It needs the role backup.
     #[command(
         verbatim_doc_comment,
         after_help = "Examples:
@@ -46,6 +74,9 @@ pub(super) struct PromoteArgs {
     /// writes can be lost, all sessions end, and the quiet period defaults to auto
     #[arg(long)]
     force: bool,
+    /// Go on although the primary still serves
+    #[arg(long, value_name = "CHECK", requires = "force", value_parser = ["primary"])]
+    ignore: Option<String>,
 }
 
 /// Promotes a standby.
@@ -59,6 +90,16 @@ pub(super) async fn promote(args: &PromoteArgs, target: &ClientTarget) -> Result
     } else {
         cluster.request(RestoreKind::Switchover, QuietPeriod::Unspecified)?
     };
+    // An interrupted promotion has its copy already.
+    if !force && let Some(cluster_id) = complete_handover(cluster, target).await? {
+        return output::line(&format!(
+            "promoted  the copy that {} has, as cluster {cluster_id}",
+            cluster.data_dir.display()
+        ));
+    }
+    if *force && args.ignore.is_none() {
+        check_primary_is_out(target).await?;
+    }
     // Unless it is stale, the backup waits for a poll that begins after this request.
     let query = SnapshotQuery { consistency: force.then_some(Consistency::Stale) };
     let not_served = |error: ClientError| {
@@ -67,6 +108,16 @@ pub(super) async fn promote(args: &PromoteArgs, target: &ClientTarget) -> Result
             &error,
             ClientError::Unreachable { last: AttemptError::Problem(_) | AttemptError::Silent(_), .. }
         );
+        let has_successor =
+            matches!(&error, ClientError::Problem(it) if it.cause.as_deref() == Some("cluster-retired"));
+        if has_successor {
+            return target.refused(
+                ExitReason::Conflict,
+                WHAT,
+                "the primary has a successor already",
+                FORCE_AGAIN,
+            );
+        }
         if is_unconfirmed && !force {
             let why = format!("the standby did not confirm that its primary is retired: {error}");
             return target.refused(ExitReason::Conflict, WHAT, &why, FORCE);
@@ -97,8 +148,66 @@ pub(super) async fn promote(args: &PromoteArgs, target: &ClientTarget) -> Result
     }
     drop(progress);
     let promoted = promotion.finish().map_err(failed)?;
+    complete_handover(cluster, target).await?;
     let source = promoted.backup.as_ref().map(|backup| describe_source(&backup.manifest, *force));
     output::bytes((source.unwrap_or_default() + &cluster.describe(&promoted, &request)).as_bytes())
+}
+
+/// Has the primary name the copy in the directory as its successor, if that awaits it. Returns the id of the new cluster then.
+async fn complete_handover(cluster: &NewClusterArgs, target: &ClientTarget) -> Result<Option<String>, Fatal> {
+    let dir = &cluster.data_dir;
+    let Ok(Some(Occupant::Restored(node, _))) = Occupant::of(dir) else { return Ok(None) };
+    let Some(awaited) = AwaitedHandover::of(dir).map_err(|error| data_refused(&error))? else {
+        return Ok(None);
+    };
+    let successor =
+        SuccessorView::new(node.cluster_id.clone().unwrap_or_default(), NodeId(node.node_id.as_u64()));
+    let mut request = HandoverRequest::new(awaited.cluster_id, successor);
+    request.revision = Some(awaited.revision);
+    match target.client().with_attempt_timeout(RELAY_TIMEOUT).hand_over(&request).await {
+        Ok(_) => AwaitedHandover::confirm(dir).map_err(|error| data_refused(&error))?,
+        Err(ClientError::Problem(problem)) if problem.code() == ErrorCode::MembershipChanged => {
+            AwaitedHandover::give_up(dir).map_err(|error| data_refused(&error))?;
+            let advice = "check the primary with `holdfast cluster status`";
+            return Err(target.refused(ExitReason::Conflict, WHAT, &printable(&problem.detail), advice));
+        }
+        Err(error) => {
+            let why = format!(
+                "the copy is complete, but the primary has not confirmed it as its successor: {error}"
+            );
+            return Err(target.refused(
+                ExitReason::Unavailable,
+                WHAT,
+                &printable(&why),
+                "repeat the command",
+            ));
+        }
+    }
+    Ok(node.cluster_id)
+}
+
+/// Refuses a forced promotion while the standby can confirm that its primary serves.
+async fn check_primary_is_out(target: &ClientTarget) -> Result<(), Fatal> {
+    let confirmed = target.client().with_deadline(ASK_TIMEOUT).back_up(&SnapshotQuery::default()).await;
+    let Ok(mut backup) = confirmed.map(|confirmed| confirmed.value) else { return Ok(()) };
+    let mut unpacker = Unpacker::default();
+    let mut serves = None;
+    while serves.is_none()
+        && let Ok(Some(chunk)) = backup.chunk().await
+    {
+        // The download that follows reports any damage.
+        let _ = unpacker.push::<BackupError>(&chunk, |item| {
+            if let BackupItem::Manifest(manifest) = item {
+                serves = Some(manifest.standby.is_some() && !manifest.retired);
+            }
+            Ok(())
+        });
+    }
+    if serves != Some(true) {
+        return Ok(());
+    }
+    let advice = "retire or stop it first; `--ignore primary` overrides this";
+    Err(target.refused(ExitReason::Conflict, WHAT, "the primary still serves; nothing was changed", advice))
 }
 
 /// Reports at once what the download would report only after its retries.
@@ -114,6 +223,12 @@ async fn check_standby(target: &ClientTarget, force: bool) -> Result<(), Fatal> 
     let problems = standby::problems(progress).join("; ");
     if let Some(why) = standby::lacks_data(&health.status.cluster) {
         return refused(&format!("{why}; {problems}"), "wait until it follows, or promote another standby");
+    }
+    if let Some(successor) = health.successor.filter(|_| !force) {
+        return refused(
+            &format!("the primary has handed over to cluster {}", printable(&successor.cluster_id)),
+            FORCE_AGAIN,
+        );
     }
     let is_retired = health.operating.is_some_and(|state| state.retired);
     if !force && !is_retired && progress.cause.as_ref().is_some_and(|cause| cause != "loading") {

@@ -32,6 +32,11 @@ pub enum RestoreError {
         "the primary is not retired; run `holdfast cluster retire --cluster-id {cluster_id}` on it first"
     )]
     NotRetired { cluster_id: String },
+    /// A planned promotion would be the second successor.
+    #[error(
+        "the primary has handed over to cluster {successor} already; only if that one is lost, repeat with --force"
+    )]
+    HasSuccessor { successor: String },
     /// The file changed between the two reads.
     #[error("the backup file changed while it was being read")]
     Changed,

@@ -98,8 +98,9 @@ pub(super) fn import<'s>(
     drop(snapshot);
     import.finish()?;
     let longest = ended.iter().max_by_key(|(_, ttl_ms)| **ttl_ms);
-    let longest = longest.map(|(id, ttl_ms)| (SessionId::lease(*id), OldLeases::spec(*ttl_ms)));
-    Ok((summary, OldLeases { longest, quiet_ms: 0 }))
+    let longest = longest
+        .map(|(id, ttl_ms)| (SessionId::lease(*id), holdfast_core::domain::SessionSpec::with_ttl(*ttl_ms)));
+    Ok((summary, OldLeases { longest, ..OldLeases::default() }))
 }
 
 pub(super) fn leases_of(snapshot: &Snapshot) -> io::Result<BTreeMap<i64, u64>> {

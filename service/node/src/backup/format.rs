@@ -16,6 +16,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use holdfast_api::succession::SuccessorView;
 use holdfast_core::NodeId;
 use holdfast_raft::{Export, Origin, Position, supported_level};
 use holdfast_storage::data_dir::{IDENTITY_RECORD, LAYOUT_OLDEST};
@@ -23,6 +24,7 @@ use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use crate::backup::unpack::BackupError;
+use crate::service::successor_view;
 
 /// The format that this build writes. It also reads all older ones.
 pub const FORMAT: u32 = 1;
@@ -140,12 +142,24 @@ pub struct Manifest {
     /// Whether the cluster is retired.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub retired: bool,
+    /// Whether the node that made it ran with `--access enforced`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub enforced: bool,
+    /// The ids of the clusters that its cluster has replaced.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub predecessors: Vec<String>,
+    /// The cluster that replaces its cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub successor: Option<SuccessorView>,
     /// Present if a standby made it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub standby: Option<StandbyOrigin>,
     /// Raft's own rows in base64, if it is the base of a standby.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) position: Option<(String, Option<String>)>,
+    /// A further such row, which 0.3.0 lacks.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) milestones: Option<String>,
 }
 
 /// The standby that made a backup.
@@ -159,6 +173,7 @@ impl Manifest {
     /// Returns the manifest for a backup that starts now, or `None` before the cluster is bootstrapped.
     pub fn of(export: &Export<'_>, node: NodeId, stale: bool) -> Option<Self> {
         let meta = &export.meta;
+        let succession = export.read(|view| view.succession()).unwrap_or_default();
         Some(Self {
             format: FORMAT,
             version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -176,19 +191,25 @@ impl Manifest {
             // If the row cannot be read, the backup fails when it gets there.
             encrypted_at_rest: export.read(|view| view.encryption_key()) != Ok(None),
             retired: export.read(|view| view.operating_state()).is_ok_and(|state| state.is_retired),
+            enforced: false,
+            successor: succession.successor.as_ref().map(successor_view),
+            predecessors: succession.predecessors.into_iter().map(|old| old.cluster_id).collect(),
             standby: None,
             position: None,
+            milestones: None,
         })
     }
 
-    pub(crate) fn set_position(&mut self, Position { applied, hash }: Position) {
+    pub(crate) fn set_position(&mut self, Position { applied, hash, milestones }: Position) {
+        self.milestones = milestones.map(|row| STANDARD.encode(row));
         self.position = Some((STANDARD.encode(applied), hash.map(|hash| STANDARD.encode(hash))));
     }
 
     pub(crate) fn position(&self) -> Option<Position> {
         let (applied, hash) = self.position.as_ref()?;
         let hash = hash.as_ref().map(|hash| STANDARD.decode(hash)).transpose().ok()?;
-        Some(Position { applied: STANDARD.decode(applied).ok()?, hash })
+        let milestones = self.milestones.as_ref().map(|row| STANDARD.decode(row)).transpose().ok()?;
+        Some(Position { applied: STANDARD.decode(applied).ok()?, hash, milestones })
     }
 
     pub(crate) fn origin(&self) -> Origin {

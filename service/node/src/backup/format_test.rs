@@ -33,8 +33,12 @@ fn manifest() -> Manifest {
         rows_about: 2,
         encrypted_at_rest: false,
         retired: false,
+        enforced: false,
+        predecessors: Vec::new(),
+        successor: None,
         standby: None,
         position: None,
+        milestones: None,
     }
 }
 

@@ -29,6 +29,7 @@ pub use error::RestoreError;
 pub use etcd::EtcdSummary;
 pub use format::{FORMAT, Manifest, StandbyOrigin, hex};
 pub use new_cluster::{Restoration, RestoreEncryption, RestoreRequest};
+pub(crate) use new_cluster::{first_revision_now, new_cluster_id, new_history_id};
 pub use pack::Packer;
 pub use promote::Promotion;
 pub use quiet::{Quiet, QuietPeriod};

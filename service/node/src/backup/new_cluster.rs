@@ -6,12 +6,14 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use holdfast_core::access::Policy;
-use holdfast_core::domain::{Command, KeyFingerprint, Lineage, OperatingCommand, RestoreKind};
+use holdfast_core::access::{Kind, Policy};
+use holdfast_core::domain::{Command, KeyFingerprint, Level, Lineage, OperatingCommand, RestoreKind};
 use holdfast_core::{NamespaceName, NodeId, Revision};
 use holdfast_raft::{self as raft, OldLeases};
 use holdfast_runtime::seeded_bugs::{self, SeededBug};
-use holdfast_storage::data_dir::{NewDirectory, NodeIdentity, RestoreTarget, Restored};
+use holdfast_storage::data_dir::{
+    AwaitedHandover, NewDirectory, NodeIdentity, Occupant, RestoreTarget, Restored,
+};
 use holdfast_storage::encryption::Keys;
 use holdfast_storage::state_db::StateDb;
 use holdfast_storage::sticky_error::StorageError;
@@ -20,9 +22,6 @@ use jiff::Timestamp;
 use crate::backup::etcd::EtcdSummary;
 use crate::backup::quiet::ReplacedLeases;
 use crate::backup::{BackupItem, BackupSummary, Manifest, Quiet, QuietPeriod, RestoreError};
-
-/// The start of 2025, in Unix milliseconds.
-const YEAR_2025_MS: i64 = 1_735_689_600_000;
 
 /// The highest revision at which a restored cluster starts. The 2^48 that remain last nine years at a million a second.
 pub(super) const FIRST_REVISION_MAX: u64 = (1 << 53) - (1 << 48);
@@ -46,8 +45,12 @@ pub struct RestoreRequest<'a> {
     /// The namespace for the keys of an etcd snapshot.
     pub etcd_namespace: NamespaceName,
     pub encryption: RestoreEncryption,
+    /// The keys that decrypt the data in the directory.
+    pub old_keys: Keys,
     pub kind: RestoreKind,
     pub quiet: QuietPeriod,
+    /// Whether the static tokens of the copy are deleted, although its kind would keep them.
+    pub drops_tokens: bool,
 }
 
 /// Whether a restore encrypts the data directory.
@@ -105,6 +108,12 @@ pub struct Restoration {
 }
 
 impl Restoration {
+    /// Returns whether the old cluster is known to have controlled the access to its data.
+    pub fn was_secured(&self) -> bool {
+        self.backup.as_ref().is_some_and(|backup| backup.manifest.enforced)
+            || self.policy.as_ref().is_some_and(|policy| policy.records(Kind::Binding).next().is_some())
+    }
+
     /// Describes a directory that an earlier restore has made.
     pub(super) fn earlier(node: NodeIdentity, restored: &Restored) -> Self {
         Self {
@@ -129,6 +138,8 @@ pub(super) struct NewCluster<'a> {
     directory: NewDirectory,
     identity: NodeIdentity,
     cluster_id: String,
+    /// The cluster of the data that the directory replaces.
+    replaced_cluster: Option<String>,
     pub(super) replaced_leases: ReplacedLeases,
 }
 
@@ -136,14 +147,26 @@ impl<'a> NewCluster<'a> {
     /// Begins the directory of a request, for a copy of a cluster that `was_encrypted` or not.
     pub(super) fn begin(request: &'a RestoreRequest<'a>, was_encrypted: bool) -> Result<Self, RestoreError> {
         request.check_encryption(was_encrypted)?;
+        let replaced_cluster = match Occupant::of(request.data_dir)? {
+            Some(Occupant::Node(node)) => node.cluster_id,
+            Some(Occupant::Restored(..) | Occupant::Unusable(_)) | None => None,
+        };
         let directory = match NewDirectory::begin(request.data_dir, request.replace)? {
             RestoreTarget::Free(directory) => directory,
             RestoreTarget::Taken(occupant) => return Err(RestoreError::Taken(occupant)),
         };
         let state = request.encryption.open_state(&directory.state_dir())?;
-        let cluster_id = format!("{:032x}", rand::random::<u128>());
+        let cluster_id = new_cluster_id();
         let identity = NodeIdentity::new_bootstrap_node(request.name.clone(), &cluster_id);
-        Ok(Self { request, state, directory, identity, cluster_id, replaced_leases: ReplacedLeases::None })
+        Ok(Self {
+            request,
+            state,
+            directory,
+            identity,
+            cluster_id,
+            replaced_cluster,
+            replaced_leases: ReplacedLeases::None,
+        })
     }
 
     /// Stores the rows of a part of a backup.
@@ -156,10 +179,10 @@ impl<'a> NewCluster<'a> {
     pub(super) fn lineage(&self, last: Revision, taken: Option<Timestamp>) -> Result<Lineage, RestoreError> {
         Ok(Lineage {
             cluster_id: self.cluster_id.clone(),
-            // 53 bits, so that a client that reads it as a number reads it exactly.
-            history_id: rand::random::<u64>() >> 11,
+            history_id: new_history_id(),
             revision: self.request.first_revision(last, taken)?,
             member: self.identity.node_id,
+            also_replaces: self.replaced_cluster.clone(),
         })
     }
 
@@ -177,7 +200,19 @@ impl<'a> NewCluster<'a> {
             let history_id = raft::history_if_retired(&self.state).map_err(RestoreError::Rows)?;
             lineage.history_id =
                 history_id.ok_or_else(|| RestoreError::NotRetired { cluster_id: "ID".to_owned() })?;
+            if let Some(successor) =
+                &raft::stored_succession(&self.state).map_err(RestoreError::Rows)?.successor
+            {
+                return Err(RestoreError::HasSuccessor { successor: successor.cluster_id.clone() });
+            }
+            // Only a copy from a running standby has a way to its primary.
+            if let Some(manifest) = manifest.filter(|manifest| Level(manifest.level) >= Level::SUCCESSION) {
+                let awaited =
+                    AwaitedHandover { cluster_id: manifest.cluster_id.clone(), revision: last.as_u64() };
+                self.directory.await_handover(&awaited)?;
+            }
         }
+        let kind = if self.request.drops_tokens { RestoreKind::Backup } else { kind };
         raft::begin_lineage(&self.state, kind, &lineage).map_err(RestoreError::Rows)?;
         self.finish(&lineage, leases, checksum)
     }
@@ -189,7 +224,7 @@ impl<'a> NewCluster<'a> {
         leases: OldLeases,
         checksum: [u8; 32],
     ) -> Result<Restoration, RestoreError> {
-        let Self { request, state, directory, identity, cluster_id, replaced_leases } = self;
+        let Self { request, state, directory, identity, cluster_id, replaced_leases, .. } = self;
         let apply =
             |command| raft::apply_to_restored(&state, identity.node_id, command).map_err(RestoreError::Rows);
         if let Some(fingerprint) = request.encryption.key() {
@@ -254,18 +289,40 @@ impl RestoreRequest<'_> {
         if seeded_bugs::active(SeededBug::RestoreKeepsRevision) {
             return Ok(backup);
         }
-        // A clock before 2025 has no effect.
-        let since_2025_ms =
-            |time: Timestamp| u64::try_from(time.as_millisecond() - YEAR_2025_MS).unwrap_or(0);
-        let now_ms = since_2025_ms(Timestamp::now());
-        let first = if self.is_move {
-            Revision::new(backup.as_u64() + REVISIONS_OF_MOVE).max(self.revision_min)
-        } else {
-            let ahead = Revision::of_restore_ahead(backup, taken.map_or(now_ms, since_2025_ms), now_ms);
-            let at_least = ahead.unwrap_or_default().max(self.revision_min);
-            Revision::of_restore(backup, now_ms, at_least).unwrap_or(Revision::MAX)
-        };
-        let first = first.max(self.above_replaced().unwrap_or_default());
-        if first.as_u64() > FIRST_REVISION_MAX { Err(RestoreError::Exhausted(first)) } else { Ok(first) }
+        let at_least = self.revision_min.max(self.above_replaced().unwrap_or_default());
+        if self.is_move {
+            return within_limit(Revision::new(backup.as_u64() + REVISIONS_OF_MOVE).max(at_least));
+        }
+        first_revision_by_clock(backup, taken, at_least)
     }
+}
+
+/// Returns the first revision of a cluster that replaces one whose state is at `last` now.
+pub(crate) fn first_revision_now(last: Revision, at_least: Revision) -> Result<Revision, RestoreError> {
+    first_revision_by_clock(last, None, at_least)
+}
+
+fn first_revision_by_clock(
+    last: Revision,
+    taken: Option<Timestamp>,
+    at_least: Revision,
+) -> Result<Revision, RestoreError> {
+    let since_2025_ms = |time: Timestamp| Revision::since_2025_ms(time.as_millisecond());
+    let now_ms = since_2025_ms(Timestamp::now());
+    let ahead = Revision::of_restore_ahead(last, taken.map_or(now_ms, since_2025_ms), now_ms);
+    let at_least = ahead.unwrap_or_default().max(at_least);
+    within_limit(Revision::of_restore(last, now_ms, at_least).unwrap_or(Revision::MAX))
+}
+
+const fn within_limit(first: Revision) -> Result<Revision, RestoreError> {
+    if first.as_u64() > FIRST_REVISION_MAX { Err(RestoreError::Exhausted(first)) } else { Ok(first) }
+}
+
+pub(crate) fn new_cluster_id() -> String {
+    format!("{:032x}", rand::random::<u128>())
+}
+
+/// It has 53 bits, so that a client that reads it as a number reads it exactly.
+pub(crate) fn new_history_id() -> u64 {
+    rand::random::<u64>() >> 11
 }

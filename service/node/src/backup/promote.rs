@@ -43,6 +43,9 @@ fn begin<'a>(request: &'a RestoreRequest<'a>, manifest: &Manifest) -> Result<New
     if manifest.standby.is_none() {
         return Err(RestoreError::NoStandby);
     }
+    if let Some(successor) = manifest.successor.as_ref().filter(|_| request.kind == RestoreKind::Switchover) {
+        return Err(RestoreError::HasSuccessor { successor: successor.cluster_id.clone() });
+    }
     if request.kind == RestoreKind::Switchover && !manifest.retired {
         // The key and the directory are checked first, because no lease is renewed once the primary is retired.
         request.check_encryption(manifest.encrypted_at_rest)?;

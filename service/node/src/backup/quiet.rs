@@ -33,6 +33,8 @@ pub struct Quiet {
     pub longest: Option<(SessionId, SessionSpec)>,
     /// Whether an automatic period lacks the sessions of the replaced data, because that is unreadable.
     pub misses_replaced: bool,
+    /// Whether it lasts as long as the old cluster's limit of leases, and so covers the sessions that no copy has.
+    pub covers_unseen: bool,
 }
 
 /// The leases of the data that a restore replaces. They include those that began after the backup.
@@ -63,18 +65,37 @@ impl ReplacedLeases {
 }
 
 impl QuietPeriod {
+    /// Returns the period for a state that replaces no other data.
+    pub(crate) fn for_leases(self, leases: OldLeases) -> Quiet {
+        self.resolve(leases, ReplacedLeases::None)
+    }
+
+    /// Returns whether the new cluster is asked to wait for old leases.
+    pub(super) const fn waits(self) -> bool {
+        match self {
+            Self::Unspecified => false,
+            Self::Automatic => true,
+            Self::For(period) => !period.is_zero(),
+        }
+    }
+
     pub(super) fn resolve(self, leases: OldLeases, replaced: ReplacedLeases) -> Quiet {
         let misses_replaced = matches!(replaced, ReplacedLeases::Unreadable);
-        let OldLeases { longest, quiet_ms } =
+        let OldLeases { longest, quiet_ms, lease_ms_max } =
             if let ReplacedLeases::Known(replaced) = replaced { leases.with(replaced) } else { leases };
         let period_ms = match self {
             Self::Unspecified => quiet_ms,
             Self::Automatic => {
                 let lease_ms = longest.as_ref().map_or(0, |(_, spec)| spec.exclusion_ms());
-                lease_ms.max(quiet_ms).max(AUTOMATIC_MS_MIN)
+                lease_ms.max(quiet_ms).max(lease_ms_max.unwrap_or(AUTOMATIC_MS_MIN))
             }
             Self::For(period) => u64::try_from(period.as_millis()).unwrap_or(u64::MAX),
         };
-        Quiet { period_ms, longest, misses_replaced }
+        Quiet {
+            period_ms,
+            longest,
+            misses_replaced,
+            covers_unseen: lease_ms_max.is_some_and(|max| max <= period_ms),
+        }
     }
 }

@@ -6,12 +6,11 @@ use std::path::Path;
 use holdfast_raft::{EntryId, OldLeases, StoppedNode};
 use holdfast_runtime::exit::Fatal;
 use holdfast_storage::data_dir::{DataDir, ExpectedIdentity, NodeIdentity, Restored};
-use holdfast_storage::encryption::Keys;
 use jiff::Timestamp;
 use sha2::{Digest, Sha256};
 
 use crate::backup::new_cluster::NewCluster;
-use crate::backup::{Restoration, RestoreEncryption, RestoreError, RestoreRequest};
+use crate::backup::{Restoration, RestoreError, RestoreRequest};
 use crate::node::{data_refused, start_failed};
 
 /// The data of a stopped member.
@@ -28,13 +27,9 @@ impl Survivor {
     pub fn open(request: &RestoreRequest<'_>, node: &NodeIdentity) -> Result<Self, Fatal> {
         const ADVICE: &str = "use another member, or a backup";
         let dir: &Path = request.data_dir;
-        let keys = match &request.encryption {
-            RestoreEncryption::With(keys) => keys.clone(),
-            RestoreEncryption::Unspecified | RestoreEncryption::Plaintext => Keys::default(),
-        };
         let data = DataDir::open(dir, &node.name, &ExpectedIdentity::default());
         // The databases have locks of their own. That of the directory must be free for its replacement.
-        let data = data.map_err(|error| data_refused(&error))?.with_keys(keys);
+        let data = data.map_err(|error| data_refused(&error))?.with_keys(request.old_keys.clone());
         let opened = StoppedNode::open(&data).map_err(|error| start_failed(dir, &error, ADVICE))?;
         let unix_ms = data.standby_marker().unwrap_or_default().complete_as_of;
         let complete_as_of = unix_ms.and_then(|unix_ms| Timestamp::from_millisecond(unix_ms).ok());
@@ -59,6 +54,11 @@ impl Survivor {
     /// Returns the API addresses of the voters that it knows. Blocks.
     pub fn voter_addresses(&self) -> io::Result<Vec<String>> {
         Ok(self.node.voters()?.into_iter().map(|voter| voter.api).collect())
+    }
+
+    /// Returns the id and the API address of the successor that its cluster has named, if it has both. Blocks.
+    pub fn successor(&self) -> io::Result<Option<(String, String)>> {
+        Ok(self.node.successor()?.and_then(|successor| Some((successor.cluster_id, successor.api?))))
     }
 
     /// Returns the leases that its cluster may have granted. Blocks.

@@ -84,7 +84,7 @@ fn import_etcd(
     let snapshot = Snapshot::open(copy)?;
     let lineage = new.lineage(Revision::new(snapshot.revision()?.unsigned_abs()), None)?;
     // The owner of a lease may have taken a lock after the snapshot, and would hold it for as long as it can renew that lease.
-    let ends_leases = request.kind == RestoreKind::Recovery;
+    let ends_leases = request.kind == RestoreKind::Recovery || request.quiet.waits();
     let (summary, leases) = etcd::import(snapshot, ends_leases, |leases| {
         raft::EtcdImport::begin(&new.state, &lineage, &request.etcd_namespace, leases)
     })?;
@@ -106,6 +106,9 @@ impl RestoreRequest<'_> {
         }
         if (self.kind, self.quiet) != (RestoreKind::Backup, QuietPeriod::Unspecified) {
             checksum = extend(checksum, format!("{:?} {:?}", self.kind, self.quiet));
+        }
+        if self.drops_tokens {
+            checksum = extend(checksum, "without tokens");
         }
         checksum
     }

@@ -52,8 +52,12 @@ fn back_up(tables: &MemoryTables, file: &Path) {
         rows_about: 0,
         encrypted_at_rest: false,
         retired: false,
+        enforced: false,
+        predecessors: Vec::new(),
+        successor: None,
         standby: None,
         position: None,
+        milestones: None,
     });
     let mut backup = first.to_vec();
     for (key, value) in rows(tables) {
@@ -90,6 +94,8 @@ impl RestorePaths {
             name: None,
             etcd_namespace: holdfast_core::NamespaceName::default_namespace(),
             encryption: RestoreEncryption::Unspecified,
+            old_keys: Default::default(),
+            drops_tokens: false,
             kind: RestoreKind::Backup,
             quiet: QuietPeriod::Unspecified,
         }
@@ -138,6 +144,7 @@ fn a_restored_directory_matches_an_in_memory_restore() {
         let restoration = paths.restore().unwrap();
         let found = tables_in(&paths.data_dir);
         let lineage = Lineage {
+            also_replaces: None,
             cluster_id: restoration.cluster_id,
             history_id: Machine::load(&found).unwrap().meta().history_id,
             revision: Revision::new(restoration.revision),

@@ -91,7 +91,7 @@ pub struct NodeConfig {
     pub etcd: Option<EtcdConfig>,
     /// The settings of the ZooKeeper API, if it is on.
     pub zookeeper: Option<ZookeeperConfig>,
-    /// The settings of a standby, if this node is one.
+    /// The settings of a standby. The data directory decides whether the node still is one.
     pub standby: Option<StandbyConfig>,
     /// Raft timing and snapshot settings.
     pub raft: RaftConfig,
@@ -182,8 +182,7 @@ impl NodeConfig {
             access_mode,
             tls,
             access: args.access.resolve(file.access, access_mode)?,
-            // Every ZooKeeper client needs a session, which a standby cannot create.
-            zookeeper: args.zookeeper.resolve(file.zookeeper, etcd.as_ref())?.filter(|_| standby.is_none()),
+            zookeeper: args.zookeeper.resolve(file.zookeeper, etcd.as_ref())?,
             standby,
             etcd,
             raft: args.raft.resolve(file.raft)?,

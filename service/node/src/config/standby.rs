@@ -11,10 +11,12 @@ use crate::config::ConfigError;
 #[derive(Debug, Clone, Default, Args)]
 pub struct StandbyArgs {
     /// Run as a standby of the cluster with these API URLs: follow its log, and serve only stale
-    /// reads and watches. A standby opens no peer, gossip or ZooKeeper port [default: off]
+    /// reads and watches. A standby opens no peer, gossip or ZooKeeper port until it takes over.
+    /// A member of a cluster that this one has replaced becomes its standby [default: off]
     #[arg(long, env = "HOLDFAST_STANDBY_OF", value_name = "URL[,URL]", value_delimiter = ',')]
     standby_of: Option<Vec<String>>,
-    /// File with the standby's token for that cluster, which needs the role backup
+    /// File with the standby's token for that cluster, which needs the role backup to follow it,
+    /// and the role admin to retire it in a switch
     #[arg(long, env = "HOLDFAST_STANDBY_TOKEN_FILE", value_name = "PATH")]
     standby_token_file: Option<PathBuf>,
     /// PEM file with the CAs that verify that cluster [default: the system's]

@@ -24,8 +24,6 @@ use crate::gossip::transport::{GossipTransport, ReceivedMessage};
 
 /// The dependencies of the gossip task.
 pub(crate) struct GossiperParts {
-    /// The gossip port, or `None` if gossip is disabled.
-    pub sockets: Option<Sockets>,
     /// The keys that encrypt and authenticate messages.
     pub keys: Option<Secret<KeyRing>>,
     /// The source of the membership and of this node's Raft status.
@@ -40,9 +38,13 @@ pub(crate) struct GossiperParts {
     pub address_book: watch::Sender<AddressBook>,
 }
 
+type Connect = Box<dyn FnOnce(Option<Sockets>) -> Option<GossipTransport> + Send>;
+
 /// The gossip task of a node.
 pub(crate) struct Gossiper {
     gossip: Gossip,
+    /// Makes the transport, once the node is a member.
+    connect: Option<Connect>,
     transport: Option<GossipTransport>,
     own: OwnRecord,
     raft: Handle,
@@ -54,25 +56,27 @@ pub(crate) struct Gossiper {
 }
 
 impl Gossiper {
-    /// Creates the task and a receiver of its view. Without sockets the view has only this node.
+    /// Creates the task and a receiver of its view. Until it has sockets, the view has only this node.
     pub(crate) fn new(
         config: &NodeConfig,
         parts: GossiperParts,
     ) -> (Self, watch::Receiver<Arc<GossipSnapshot>>) {
-        let GossiperParts { sockets, keys, raft, data, drain, counters, address_book } = parts;
+        let GossiperParts { keys, raft, data, drain, counters, address_book } = parts;
         let node = data.identity().node_id;
         // The generation must exceed that of every earlier process of this node. If the clock went
         // back, the protocol raises it once other nodes report the earlier one.
         let generation = u64::try_from(Timestamp::now().as_millisecond()).unwrap_or_default().max(1);
-        if sockets.is_none() && config.standby.is_none() {
-            tracing::warn!(
-                address = %config.gossip_addr,
-                "gossip is disabled: a non-loopback gossip address requires a key; set the same \
-                 --gossip-key-file on all nodes to enable health monitoring by gossip"
-            );
-        }
-        let transport =
-            sockets.map(|sockets| GossipTransport::new(node, generation, sockets, keys, counters));
+        let address = config.gossip_addr;
+        let connect = Box::new(move |sockets: Option<Sockets>| {
+            if sockets.is_none() {
+                tracing::warn!(
+                    %address,
+                    "gossip is disabled: a non-loopback gossip address requires a key; set the same \
+                     --gossip-key-file on all nodes to enable health monitoring by gossip"
+                );
+            }
+            sockets.map(|sockets| GossipTransport::new(node, generation, sockets, keys, counters))
+        });
         let mut own = OwnRecord::new(config, raft.clone(), Arc::clone(&data), drain);
         let random = Random::new(rand::random());
         let gossip = Gossip::new(node, generation, own.now(), Settings::default(), random, 0);
@@ -80,13 +84,24 @@ impl Gossiper {
         let seeds = config.gossip_seeds.clone();
         let started = Instant::now();
         (
-            Self { gossip, transport, own, raft, data, seeds, started, gossip_snapshot, address_book },
+            Self {
+                gossip,
+                connect: Some(connect),
+                transport: None,
+                own,
+                raft,
+                data,
+                seeds,
+                started,
+                gossip_snapshot,
+                address_book,
+            },
             snapshots,
         )
     }
 
     /// Runs for the life of the node.
-    pub(crate) async fn run(mut self) {
+    pub(crate) async fn run(mut self, mut sockets: tokio::sync::oneshot::Receiver<Option<Sockets>>) {
         let period = Duration::from_millis(ROUND_MS);
         let mut rounds = tokio::time::interval_at(holdfast_runtime::scheduling::next_tick(period), period);
         self.round();
@@ -94,6 +109,10 @@ impl Gossiper {
         loop {
             tokio::select! {
                 _ = rounds.tick() => self.round(),
+                bound = &mut sockets, if self.connect.is_some() => {
+                    self.transport = self.connect.take().and_then(|connect| connect(bound.ok()?));
+                    self.round();
+                }
                 (message, from) = receive(&mut self.transport) => {
                     let now_ms = self.now_ms();
                     let outputs = match from {

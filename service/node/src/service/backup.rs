@@ -14,6 +14,7 @@ use futures_util::stream::{self, BoxStream};
 use holdfast_core::access::{Need, authorize};
 use holdfast_core::{NamespaceName, NodeId, Revision};
 use holdfast_raft::{Export, ReadError};
+use holdfast_runtime::serving::Work;
 use tokio::sync::mpsc::error::SendTimeoutError;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
@@ -161,7 +162,9 @@ impl BackupReader<'_> {
             match service.confirmed_revision(caller).await {
                 Err(ServiceError::Standby) => service.catch_up_with_primary().await?,
                 Err(error) if error.is_retired() => {
-                    Box::pin(service.apply_committed_for_copy(caller)).await?
+                    Box::pin(service.apply_committed_for_copy(caller)).await?;
+                    // A successor can have later writes.
+                    service.check_no_successor()?;
                 }
                 revision => service.reach(revision?).await?,
             }
@@ -199,7 +202,7 @@ impl BackupReader<'_> {
 fn send_part<P>(service: &Service, parts: &mpsc::Sender<P>, mut part: P) -> io::Result<()> {
     let began = Instant::now();
     loop {
-        if service.drain.is_closed() {
+        if !service.drain.admits(Work::Request) {
             return Err(io::Error::other("the node is shutting down"));
         }
         part = match tokio::runtime::Handle::current().block_on(parts.send_timeout(part, UNREAD_TIMEOUT)) {
@@ -232,6 +235,7 @@ fn pack<P>(
         let Some(mut manifest) = Manifest::of(export, service.node_id, stale) else { return Ok(()) };
         manifest.encrypted_at_rest |= standby.is_some() && service.data.keys().has_file();
         manifest.standby = standby;
+        manifest.enforced = service.config.access_mode.is_enforced();
         let revision = manifest.revision;
         if begin.send(manifest.clone()).is_err() {
             return Ok(());

@@ -44,7 +44,7 @@ pub enum MemberChange {
 #[derive(Clone, Copy)]
 pub struct ClusterAdmin<'a> {
     pub(super) service: &'a Service,
-    caller: &'a Caller,
+    pub(super) caller: &'a Caller,
 }
 
 impl Service {
@@ -109,7 +109,7 @@ impl ClusterAdmin<'_> {
         let cluster_id = match (cluster_id, data.cluster_id()) {
             (Some(id), _) => checked_cluster_id(id)?,
             (None, Some(known)) => return Err(already_bootstrapped(&known)),
-            (None, None) => format!("{:032x}", rand::random::<u128>()),
+            (None, None) => crate::backup::new_cluster_id(),
         };
         let data = Arc::clone(data);
         let id = cluster_id.clone();
@@ -160,7 +160,7 @@ impl ClusterAdmin<'_> {
         };
         let operation = ChangeMembers { identity: self.identity(), id, change, expected };
         let Revised { value: AsJson(value), revision } =
-            self.on_leader(action, format!("members/{id}"), operation).await?;
+            self.change(action, format!("members/{id}"), operation).await?;
         Ok(Revised { value, revision })
     }
 
@@ -190,7 +190,7 @@ impl ClusterAdmin<'_> {
     pub async fn transfer_leader(self, to: Option<NodeId>) -> Result<Revised<TransferView>> {
         let operation = TransferLeader { identity: self.identity(), to };
         let Revised { value: (leader, term), revision } =
-            self.on_leader("transfer-leader", "cluster".to_owned(), operation).await?;
+            self.change("transfer-leader", "cluster".to_owned(), operation).await?;
         Ok(Revised { value: TransferView { leader: api_id(leader), term }, revision })
     }
 
@@ -198,13 +198,13 @@ impl ClusterAdmin<'_> {
     pub async fn raise_level(self, level: Level) -> Result<Revised<LevelView>> {
         let operation = RaiseLevel { identity: self.identity(), level };
         let Revised { value: AsJson(value), revision } =
-            self.on_leader("raise-level", format!("levels/{}", level.0), operation).await?;
+            self.change("raise-level", format!("levels/{}", level.0), operation).await?;
         Ok(Revised { value, revision })
     }
 
     /// Replaces a member's state by the leader's, or waits for the rebuild in progress. Returns whether it is complete.
     pub async fn rebuild_member(self, id: NodeId) -> Result<Revised<bool>> {
-        self.on_leader(
+        self.change(
             "rebuild-member",
             format!("members/{id}"),
             RebuildMember { identity: self.identity(), id },
@@ -214,6 +214,19 @@ impl ClusterAdmin<'_> {
 
     pub(super) fn identity(self) -> Identity {
         self.caller.authenticated.identity.clone()
+    }
+
+    /// Like [`Self::on_leader`], for a change that is meant for the successor if the cluster has one that runs.
+    async fn change<T>(
+        self,
+        action: &'static str,
+        resource: String,
+        operation: impl Operation<Output = Revised<T>>,
+    ) -> Result<Revised<T>> {
+        if self.service.is_replaced() {
+            return Err(holdfast_core::domain::Rejection::Retired.into());
+        }
+        self.on_leader(action, resource, operation).await
     }
 
     /// Audits an operation, and executes it on the leader.
@@ -233,7 +246,7 @@ fn already_bootstrapped(cluster: &str) -> ServiceError {
     ServiceError::Cluster(ClusterRefusal::AlreadyBootstrapped, detail)
 }
 
-fn checked_cluster_id(id: String) -> Result<String> {
+pub(super) fn checked_cluster_id(id: String) -> Result<String> {
     let is_valid = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
     if id.is_empty() || id.len() > CLUSTER_ID_BYTES_MAX || !id.chars().all(is_valid) {
         let detail = format!(

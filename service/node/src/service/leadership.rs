@@ -35,7 +35,7 @@ impl Service {
     }
 
     /// Waits for a condition that depends only on the [`leadership`].
-    pub(super) async fn wait_for_leadership(&self, condition: impl Fn(&Status) -> bool) {
+    pub(crate) async fn wait_for_leadership(&self, condition: impl Fn(&Status) -> bool) {
         loop {
             // Created before the check, so that it receives a signal that follows the check.
             let changed = self.leader_changed.notified();

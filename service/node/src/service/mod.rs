@@ -40,6 +40,8 @@ mod service_test;
 mod sessions;
 mod standby;
 mod status;
+mod succession;
+mod switchover;
 mod watch;
 mod write;
 mod write_cost;
@@ -49,10 +51,11 @@ use std::sync::{Arc, Weak};
 
 use holdfast_core::{NodeId, Revision};
 use holdfast_peer::PeerPool;
-pub use holdfast_raft::EntryId;
+pub use holdfast_raft::{ClusterLineage, EntryId};
 use holdfast_raft::{Handle, Status};
 use holdfast_runtime::drain::Drain;
 use holdfast_runtime::keys::{KeyRing, Secret};
+use holdfast_runtime::serving::Work;
 use holdfast_runtime::tls::Tls;
 use holdfast_storage::data_dir::DataDir;
 use serde::{Deserialize, Serialize};
@@ -94,6 +97,7 @@ pub use self::revocation::record_time_now_ms;
 use self::schema::ValidatorPool;
 pub use self::schema::{GetSchema, ListSchemas, SchemaBound, Violation, run_schema_worker};
 pub use self::sessions::{GetSession, ListSessions, SessionInfo};
+pub(crate) use self::succession::{successor_view, view_of_predecessor};
 pub use self::watch::{InitialState, OpenWatch, WatchFrom};
 pub use self::zookeeper::{GetZnode, TreeSession, TreeStatus};
 pub use crate::admission::{
@@ -155,6 +159,7 @@ pub struct Service {
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) gossip: Receiver<Arc<GossipSnapshot>>,
     pub(crate) following: Following,
+    pub(crate) ports: crate::ports::MemberPorts,
 }
 
 impl Service {
@@ -162,7 +167,7 @@ impl Service {
         self.node_id
     }
 
-    /// Returns the id of the cluster, once this node belongs to one. It never changes after that.
+    /// Returns the id of the cluster, once this node belongs to one. It changes only on a standby, at a takeover.
     pub fn cluster_id(&self) -> Option<String> {
         self.data.cluster_id()
     }
@@ -218,10 +223,11 @@ impl Service {
     /// # Errors
     /// [`ServiceError::ShuttingDown`] if the node is stopping, was removed, or has a state that differs from the quorum's.
     pub fn check_open(&self) -> Result<()> {
-        if self.drain.is_closed() { Err(ServiceError::closed(&self.drain)) } else { Ok(()) }
+        let state = self.drain.serving();
+        if state.admits(Work::Request) { Ok(()) } else { Err(ServiceError::closed(state)) }
     }
 
-    /// Returns the signals of this node's shutdown and isolation.
+    /// Returns this node's serving state.
     pub const fn drain(&self) -> &Drain {
         &self.drain
     }
@@ -234,12 +240,13 @@ impl Service {
     /// Returns whether this node is a member of a cluster or a standby with data, and accepts requests.
     pub fn is_open_member(&self) -> bool {
         let is_member = self.raft.status().membership.members.contains_key(&self.node_id);
-        !self.drain.is_closed() && (is_member || (self.raft.is_standby() && self.check_has_state().is_ok()))
+        self.drain.admits(Work::Request)
+            && (is_member || (self.raft.is_standby() && self.check_has_state().is_ok()))
     }
 
     /// Returns whether clients should use another node.
     pub fn is_out_of_service(&self) -> bool {
-        self.drain.is_closed() || self.drain.is_behind()
+        !self.drain.admits(Work::Following)
     }
 
     pub(crate) fn gossip_snapshot(&self) -> Arc<GossipSnapshot> {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use holdfast_api::operating::OperatingView;
 use holdfast_core::access::{Need, Requester};
-use holdfast_core::domain::{Level, OperatingCommand};
+use holdfast_core::domain::{Command, Level, OperatingCommand};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
@@ -32,7 +32,18 @@ impl Service {
         let mut view = OperatingView::default();
         view.retired = state.is_retired;
         view.quiet_remaining_ms = state.quiet_until.ms_since(self.log_time());
+        view.max_ttl_ms = self.raft.lineage().succession.lease_ms_max;
         view
+    }
+
+    /// Checks that a request has reached the cluster that it names.
+    pub(super) fn check_cluster_id(&self, named: &str) -> Result<()> {
+        let own = self.cluster_id().ok_or(ServiceError::NotBootstrapped)?;
+        if own != named {
+            let detail = format!("the ID of this cluster is {own}; nothing was changed");
+            return Err(ServiceError::Cluster(ClusterRefusal::InvalidClusterId, detail));
+        }
+        Ok(())
     }
 
     /// Waits until this node has applied every acknowledged entry, even in a retired cluster. Only a copy of the state may be
@@ -94,12 +105,8 @@ impl Operation for Operate {
 
     async fn execute(&self, leader: &Service, requester: &Requester) -> Result<Self::Output> {
         leader.check_privilege(&self.identity, requester, Need::Admin)?;
-        let own = leader.cluster_id().ok_or(ServiceError::NotBootstrapped)?;
-        if own != self.cluster_id {
-            let detail = format!("the ID of this cluster is {own}; nothing was changed");
-            return Err(ServiceError::Cluster(ClusterRefusal::InvalidClusterId, detail));
-        }
-        let applied = Box::pin(leader.raft.operate(self.command)).await;
+        leader.check_cluster_id(&self.cluster_id)?;
+        let applied = Box::pin(leader.raft.operate(Command::Operate(self.command))).await;
         let applied = applied.map_err(|error| ServiceError::of_proposal(error, false))?;
         applied.outcome?;
         tracing::warn!(command = ?self.command, "an administrator changed the operating state");

@@ -15,6 +15,7 @@ use futures_util::future::BoxFuture;
 use holdfast_core::access::{KeySource, Policy, Requester};
 use holdfast_core::domain::{Rejection, View};
 use holdfast_core::{LeaderId, LogTime, NamespaceName, NodeId, Revision, SessionId};
+use holdfast_runtime::serving::Work;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
@@ -484,8 +485,7 @@ impl Service {
             // A node that has the revision succeeds even if it is behind or closing.
             biased;
             reached = self.raft.wait_revision(wanted) => return Ok(reached?),
-            () = self.drain.behind() => {}
-            () = self.drain.closing() => {}
+            _ = self.drain.refusal(Work::Following) => {}
         }
         Err(ServiceError::from(holdfast_raft::ReadError::NotReached {
             wanted,

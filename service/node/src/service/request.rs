@@ -187,6 +187,7 @@ fn command_action(command: &Command) -> (&'static str, AuditLevel) {
         | Command::Compact(_)
         | Command::SetEncryptionKey { .. }
         | Command::Operate(_)
+        | Command::Succession(_)
         | Command::Etcd(EtcdCommand::Advertise { .. }) => ("maintain", admin),
     }
 }
@@ -297,6 +298,7 @@ fn write_command(f: &mut fmt::Formatter<'_>, command: &Command) -> fmt::Result {
         | Command::Expire(_)
         | Command::SetEncryptionKey { .. }
         | Command::Operate(_)
+        | Command::Succession(_)
         | Command::Compact(_) => AccessRequest::Monitor,
     };
     write!(f, "{resource}")

@@ -8,7 +8,7 @@
 //! can no longer execute: that one was bound to its term, and the rejection is from a later one.
 //!
 //! An isolated node keeps no request: it ends those in flight and does not wait for a leader, so that the client can try
-//! another node. In a retired cluster, whose nodes count as isolated, it ends only the waits for locks at once.
+//! another node. A retired cluster still has its leader, which knows each outcome, so it ends only the waits for locks.
 
 use std::pin::{Pin, pin};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -20,6 +20,7 @@ use holdfast_core::domain::Rejection;
 use holdfast_core::{LeaderId, NodeId};
 use holdfast_raft::{ProposeError, ReadError, Status};
 use holdfast_runtime::seeded_bugs::{self, SeededBug};
+use holdfast_runtime::serving::{Serving, Work};
 use tokio::time::Instant;
 
 use crate::error::REMOVED;
@@ -87,6 +88,11 @@ fn is_permanent(error: &ServiceError) -> bool {
         return matches!(**rejection, Rejection::ClaimEnded { .. } | Rejection::SessionExpired { .. });
     }
     matches!(error, ServiceError::RejectedUnderKey(_) | ServiceError::WaitTimeout | ServiceError::Relayed)
+}
+
+/// Returns why a state has ended a request.
+fn retired_or(state: Serving, detail: &'static str) -> &'static str {
+    if state == Serving::Retired { "the cluster was retired during the request" } else { detail }
 }
 
 impl Service {
@@ -211,7 +217,8 @@ impl Service {
     fn sends_clients_away(&self) -> bool {
         let hears_leader =
             || self.readiness(&self.raft.status()).leader().is_some_and(|leader| leader != self.node_id);
-        self.drain.is_closed() || (self.drain.is_isolated() && !hears_leader())
+        let state = self.drain.serving();
+        !state.admits(Work::Request) || !(state.admits(Work::LeaderWait) || hears_leader())
     }
 
     /// Returns the error of a node on which waiting for a leader would not help.
@@ -234,32 +241,23 @@ impl Service {
         tokio::select! {
             biased;
             result = attempt => result,
-            () = self.becomes_isolated(effect) => Err(if effect == Effect::ReadOnly {
+            state = self.interruption(effect) => Err(if effect == Effect::ReadOnly {
                 ReadError::NoQuorum.into()
             } else {
-                let detail = self.retired_or("the leader lost contact with a quorum during the request");
+                let detail = retired_or(state, "the leader lost contact with a quorum during the request");
                 ServiceError::unknown(detail, effect != Effect::Once)
             }),
         }
     }
 
-    /// Returns why an isolation has ended a request.
-    fn retired_or(&self, detail: &'static str) -> &'static str {
-        if self.drain.is_retired() { "the cluster was retired during the request" } else { detail }
-    }
-
-    /// Resolves when the node becomes isolated. An attempt that starts on an isolated node has found a leader after all, so
-    /// it is left alone.
-    async fn becomes_isolated(&self, effect: Effect) {
-        if self.drain.is_isolated() {
+    /// Resolves when the node's state no longer admits an attempt. One that starts in such a state has found a leader after all,
+    /// so it is left alone.
+    async fn interruption(&self, effect: Effect) -> Serving {
+        let work = if matches!(effect, Effect::WaitsUntil(_)) { Work::LockWait } else { Work::Attempt };
+        if !self.drain.admits(work) {
             std::future::pending::<()>().await;
         }
-        self.drain.isolated().await;
-        // A retired cluster still has its leader, which knows the outcome. Only a wait for a lock has to end at once.
-        if self.raft.is_retired() && !matches!(effect, Effect::WaitsUntil(_)) {
-            // Boxed, so that no other request needs memory for the timer.
-            Box::pin(tokio::time::sleep(ATTEMPT_TIMEOUT)).await;
-        }
+        self.drain.refusal(work).await
     }
 
     /// Runs an attempt with another node as the leader, for as long as a response can be expected.
@@ -306,12 +304,12 @@ impl Service {
             // A response that has arrived takes precedence, because every other branch leaves the outcome unknown.
             biased;
             result = attempt => return result,
-            () = self.becomes_isolated(effect) => self.retired_or("this node lost contact with the leader during the request"),
+            state = self.interruption(effect) => retired_or(state, "this node lost contact with the leader during the request"),
             // The grant would not reach this node's state.
             () = self.raft.stalled(), if until.is_some() => "this node is stalled",
             () = deposed => "the leader changed during the request",
             () = tokio::time::sleep_until(deadline) => NO_RESPONSE,
-            () = self.drain.closing(), if until.is_some() => "this node is going out of service",
+            _ = self.drain.refusal(Work::Request), if until.is_some() => "this node is going out of service",
         };
         Err(ServiceError::unknown(detail, effect != Effect::Once))
     }

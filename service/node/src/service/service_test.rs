@@ -16,7 +16,7 @@ use super::{
 };
 use crate::auth::Authenticated;
 use crate::config::{NodeConfig, ServeArgs};
-use crate::{Node, PeerListeners};
+use crate::{MemberListeners, Node};
 
 async fn caller(service: &Service) -> Caller {
     Caller::new(
@@ -61,8 +61,8 @@ async fn start(dir: &tempfile::TempDir) -> Node {
     let mut config = NodeConfig::resolve(ServeArgs::from_arg_matches(&matches).unwrap()).unwrap();
     config.peer_addr.set_port(0);
     config.gossip_addr.set_port(0);
-    let listeners = PeerListeners::bind(&config).unwrap();
-    Node::start(config, listeners, CancellationToken::new()).await.unwrap()
+    let listeners = MemberListeners::bind(&config).unwrap();
+    Node::start(config, Some(listeners), CancellationToken::new()).await.unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

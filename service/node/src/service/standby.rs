@@ -6,10 +6,13 @@ use bytes::Bytes;
 use holdfast_api::cluster::NodeId as ApiNodeId;
 use holdfast_api::operating::StandbyView;
 use holdfast_core::NodeId;
+use holdfast_core::domain::{Command, SuccessionCommand};
 use holdfast_raft::EntryId;
 
 use crate::service::backup::backup_request;
 use crate::service::status::api_id;
+use crate::service::succession::is_address;
+use crate::service::write::Propose;
 use crate::service::{BackupReader, Result, Revised, Service, ServiceError};
 
 /// The timeout of a poll's read index. Without a quorum, the standby still gets the applied entries.
@@ -37,18 +40,31 @@ impl Service {
 
     /// Waits until this standby has every write that its primary acknowledged before this call.
     pub(super) async fn catch_up_with_primary(&self) -> Result<()> {
-        tokio::time::timeout(CATCH_UP_TIMEOUT, self.following.catch_up()).await.map_err(|_| {
+        let mut lineage = self.raft.watch_lineage();
+        let caught_up = async {
+            tokio::select! {
+                () = self.following.catch_up() => {}
+                _ = lineage.wait_for(|lineage| lineage.succession.successor.is_some()) => {}
+            }
+        };
+        tokio::time::timeout(CATCH_UP_TIMEOUT, caught_up).await.map_err(|_| {
             let why = self.following.view().detail.unwrap_or_else(|| "it lags".to_owned());
             ServiceError::NoLeader(format!(
                 "this standby cannot confirm that it has all writes of its primary: {why}"
             ))
-        })
+        })?;
+        self.check_no_successor()
     }
 }
 
 impl BackupReader<'_> {
     /// Returns the encoded entries after a standby's last one. It waits briefly if there are none. Only a denial is audited.
-    pub async fn log_after(self, standby: NodeId, after: EntryId) -> Result<Revised<Bytes>> {
+    pub async fn log_after(
+        self,
+        standby: NodeId,
+        api: Option<&str>,
+        after: EntryId,
+    ) -> Result<Revised<Bytes>> {
         let Self { service, caller } = self;
         service.check_is_member()?;
         service.check_open()?;
@@ -57,6 +73,13 @@ impl BackupReader<'_> {
             tokio::time::timeout(CONFIRM_TIMEOUT, Box::pin(service.apply_committed_for_copy(caller)));
         let confirmed =
             matches!(confirming.await, Ok(Ok(()))).then(|| service.raft.applied().index).flatten();
+        let api = api.filter(|api| is_address(api) && self.may_name_addresses());
+        if confirmed.is_some() && service.raft.is_standby_note_due(standby, api) {
+            let note = SuccessionCommand::NoteStandby { node: standby, api: api.map(str::to_owned) };
+            let note = Propose::new(Command::Succession(note), None);
+            // The next poll tries again.
+            let _ = tokio::time::timeout(CONFIRM_TIMEOUT, Box::pin(service.propose_own(&note))).await;
+        }
         let next = after.index.saturating_add(1);
         if service.raft.applied().index < Some(next) {
             caller.permit.while_waiting(service.raft.wait_applied_for(next, ENTRY_TIMEOUT)).await?;

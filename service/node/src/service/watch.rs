@@ -10,6 +10,7 @@ use holdfast_core::access::{Denial, Need, Requester, Verb, authorize};
 use holdfast_core::domain::{Rejection, SessionState};
 use holdfast_raft::Handle;
 use holdfast_runtime::seeded_bugs::{self, SeededBug};
+use holdfast_runtime::serving::Serving;
 
 use crate::service::read::StateAt;
 use crate::service::request::AccessRequest;
@@ -92,7 +93,7 @@ impl Service {
         let must_confirm = match from {
             WatchFrom::Now | WatchFrom::State => !stale,
             WatchFrom::After { revision, .. } => {
-                self.revision() < revision || (!stale && (self.drain.is_behind() || self.raft.is_standby()))
+                self.revision() < revision || (!stale && self.drain.serving() != Serving::Member)
             }
         };
         let mut confirmed = None;

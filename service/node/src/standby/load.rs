@@ -65,19 +65,42 @@ impl Follower {
         installed
     }
 
-    async fn install(&self, response: Backup) -> Result<Followed, Problem> {
+    async fn install(&mut self, response: Backup) -> Result<Followed, Problem> {
         let Download { unpacker, base, .. } = self.receive(response).await?;
         let manifest = unpacker.finish().map_err(Problem::invalid)?.manifest;
         let position =
             manifest.position().ok_or_else(|| Problem::invalid("it has no position in the log"))?;
+        let _appending = self.service.following.appending.lock().await;
+        if !self.service.raft.is_standby() {
+            // It has become a member meanwhile.
+            return Ok(Followed::Purged);
+        }
         let data = Arc::clone(&self.service.data);
         let joined =
             spawn_blocking(move || data.join_cluster(&manifest.cluster_id).map_err(io::Error::other));
         flatten(joined.await)?;
-        self.service.raft.install_base(base, position).await.map_err(Problem::invalid)
+        let followed = self.service.raft.install_base(base, position).await.map_err(Problem::invalid)?;
+        let data = Arc::clone(&self.service.data);
+        if let Ok(Err(error)) = spawn_blocking(move || data.remove_superseded()).await {
+            tracing::warn!(%error, "cannot delete the data from before this node became a standby");
+        }
+        Ok(followed)
     }
 
-    async fn receive(&self, mut response: Backup) -> Result<Download, Problem> {
+    /// Checks the source of a state. One that has handed over to a running successor passes this standby on to that.
+    async fn check_manifest(&mut self, manifest: &Manifest) -> Result<(), Problem> {
+        let expected = self.service.config.cluster_id.as_ref();
+        self.check_source(&manifest.origin(), expected.is_some_and(|id| manifest.predecessors.contains(id)))?;
+        let successor = manifest.successor.as_ref().filter(|it| it.node_id != self.service.api_node_id());
+        let Some((successor, api)) = successor.and_then(|it| Some((it, it.api.as_ref()?))) else {
+            return Ok(());
+        };
+        self.redirect = Some(self.config.url_of(api));
+        self.note_successor().await?;
+        Err(Problem::replaced(&successor.cluster_id))
+    }
+
+    async fn receive(&mut self, mut response: Backup) -> Result<Download, Problem> {
         let raft = self.service.raft.clone();
         let base = flatten(spawn_blocking(move || raft.begin_base()).await)?;
         let mut download = Download { unpacker: Unpacker::default(), base, manifest: None };
@@ -90,7 +113,7 @@ impl Follower {
                 spawn_blocking(move || (download.push(&chunk), download)).await.map_err(Problem::invalid)?;
             // Rows that came with the manifest are only in memory.
             if let Some(manifest) = download.manifest.take() {
-                self.check_origin(&manifest.origin())?;
+                self.check_manifest(&manifest).await?;
                 if pushed.is_ok() && !self.service.raft.is_withdrawn() {
                     let detail = format!("loading the primary's state at revision {}", manifest.revision);
                     self.service.following.report(Some(Problem::new("loading", detail)));

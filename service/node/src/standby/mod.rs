@@ -5,26 +5,52 @@
 //! | `poll` | Asks one member after another for the next entries. |
 //! | `load` | Loads a member's state, at first and whenever the log does not reach back far enough. |
 //! | `problem` | The reasons why it does not follow. |
+//! | `primary` | The addresses of the primary, and the calls to it besides the polls. |
+//! | `checks` | The checks before a switch. |
+//! | `takeover` | Makes it a member. |
+//! | `fence` | Retires the cluster that it has replaced. |
+//! | `start_over` | Makes a node of a replaced cluster a standby of the successor. |
 //!
 //! It is complete as of the time at which it *sent* a poll, once it has synced all entries up to that poll's read index.
 
+mod checks;
+mod fence;
 mod load;
 mod poll;
+mod primary;
 mod problem;
+mod start_over;
+mod takeover;
 
 use holdfast_api::operating::StandbyView;
 use jiff::Timestamp;
-use tokio::sync::watch;
+use tokio::sync::{Mutex, watch};
 use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
 
+pub(crate) use self::checks::Checks;
+pub(crate) use self::fence::retire_predecessors;
 pub(crate) use self::poll::follow;
+pub(crate) use self::primary::{find_promoted_standby, primary_client, serving_endpoints};
 use self::problem::Problem;
+pub(crate) use self::start_over::{follow_successor, is_replaced_member, log_start_over};
+pub(crate) use self::takeover::{become_member, take_over};
 
 /// The progress of a standby.
 pub(crate) struct Following {
     started: Instant,
     progress: watch::Sender<Progress>,
+    /// Held while the log or the state of a standby changes, and while it becomes a member.
+    pub(crate) appending: Mutex<Appending>,
+    /// Held during an administrator's request.
+    pub(crate) switching: Mutex<()>,
+    /// Cancelled once the node must start again, as a new standby.
+    pub(crate) starts_over: CancellationToken,
 }
+
+/// The proof that nothing else appends to a standby's log.
+#[derive(Default)]
+pub(crate) struct Appending(());
 
 #[derive(Default)]
 struct Progress {
@@ -35,11 +61,27 @@ struct Progress {
     /// It started with data. Without `complete_as_of`, that data may be of any age.
     is_resumed: bool,
     problem: Option<Problem>,
+    /// The endpoint that it has last followed.
+    endpoint: Option<String>,
+    /// Whether it follows a successor of the cluster at its configured endpoints.
+    follows_successor: bool,
+    /// The API address of another standby whose cluster has replaced its primary.
+    promoted_standby: Option<String>,
+    /// The time at which this process asked for its takeover.
+    switch_began: Option<Instant>,
+    /// After a takeover, the reason why a replaced cluster may still serve.
+    rival: Option<String>,
 }
 
 impl Default for Following {
     fn default() -> Self {
-        Self { started: Instant::now(), progress: watch::Sender::default() }
+        Self {
+            started: Instant::now(),
+            progress: watch::Sender::default(),
+            appending: Mutex::default(),
+            switching: Mutex::default(),
+            starts_over: CancellationToken::new(),
+        }
     }
 }
 
@@ -66,6 +108,16 @@ impl Following {
         let now = Instant::now();
         // The channel cannot close, because this has its sender.
         drop(self.progress.subscribe().wait_for(|progress| Some(now) < progress.complete_at).await);
+    }
+
+    /// Records that this process has just found its primary ready to hand over, or out of service.
+    pub(crate) fn expect_handover(&self) {
+        self.progress.send_modify(|progress| progress.switch_began = Some(Instant::now()));
+    }
+
+    /// Returns the reason why a cluster that this one has replaced may still serve, if it was reached and not retired.
+    pub(crate) fn rival(&self) -> Option<String> {
+        self.progress.borrow().rival.clone()
     }
 
     fn report(&self, problem: Option<Problem>) {

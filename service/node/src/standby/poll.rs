@@ -1,7 +1,6 @@
 //! Follows the primary's log.
 
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,7 +12,8 @@ use holdfast_storage::data_dir::StandbyMarker;
 use jiff::Timestamp;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::Problem;
+use super::start_over::{self, Replacement};
+use super::{Problem, primary, takeover};
 use crate::config::StandbyConfig;
 use crate::service::Service;
 
@@ -29,8 +29,10 @@ const STORE_PERIOD: Duration = Duration::from_secs(1);
 /// The task that follows.
 pub(super) struct Follower {
     pub(super) service: Arc<Service>,
-    config: StandbyConfig,
-    marker: StandbyMarker,
+    pub(super) config: StandbyConfig,
+    pub(super) marker: StandbyMarker,
+    /// The endpoint to try next, ahead of its turn.
+    pub(super) redirect: Option<String>,
     stored_at: Option<Instant>,
     /// The endpoints and causes that were logged since it last followed.
     logged: BTreeSet<(String, &'static str)>,
@@ -38,10 +40,14 @@ pub(super) struct Follower {
     pub(super) next_load: Instant,
 }
 
-/// Follows the primary. Runs for the life of the node.
-pub(crate) async fn follow(service: Arc<Service>, config: StandbyConfig) {
-    let endpoints = config.endpoints.clone();
-    let pause = RETRY_PERIOD.div_f64(endpoints.len() as f64);
+/// Follows the primary, until this node is a member.
+pub(crate) async fn follow(service: Arc<Service>) {
+    let Some(config) = service.config.standby.clone() else { return };
+    if config.is_secure() && !service.config.access_mode.is_secure() {
+        tracing::warn!(
+            "the primary requires TLS, but this standby runs with --access open: any client that reaches it can read all data"
+        );
+    }
     let marker = service.data.standby_marker().unwrap_or_else(|error| {
         tracing::warn!(%error, "cannot read the time up to which this standby is complete");
         StandbyMarker::default()
@@ -50,28 +56,35 @@ pub(crate) async fn follow(service: Arc<Service>, config: StandbyConfig) {
         service,
         config,
         marker,
+        redirect: None,
         stored_at: None,
         logged: BTreeSet::new(),
         next_load: Instant::now(),
     };
     follower.resume().await;
-    for endpoint in endpoints.iter().cycle() {
-        if follower.marker.has_diverged {
-            break;
+    let mut turn = 0;
+    while follower.service.raft.is_standby() {
+        if let Err(problem) = follower.act_on_state().await {
+            follower.service.following.report(Some(problem));
+            sleep(RETRY_PERIOD).await;
+        } else if follower.marker.has_diverged {
+            // The proof goes when the primary purges its log, and a load would then destroy the only copy of the lost entries.
+            follower.service.following.report(Some(Problem::diverged()));
+            while !follower.store_marker().await {
+                sleep(RETRY_PERIOD).await;
+            }
+            return;
+        } else {
+            let endpoints = primary::endpoints(&follower.service, &follower.config);
+            let endpoint =
+                follower.redirect.take().unwrap_or_else(|| endpoints[turn % endpoints.len()].clone());
+            turn += 1;
+            if let Err(problem) = Box::pin(follower.follow_member(&endpoint)).await {
+                follower.report(&endpoint, problem);
+                sleep(RETRY_PERIOD.div_f64(endpoints.len() as f64)).await;
+            }
         }
-        let Err(Problem { cause, detail }) = Box::pin(follower.follow_member(endpoint)).await;
-        if follower.logged.insert((endpoint.clone(), cause)) {
-            tracing::warn!(endpoint, cause, detail, "cannot follow the primary");
-        }
-        follower.service.following.report(Some(Problem { cause, detail: format!("{endpoint}: {detail}") }));
-        sleep(pause).await;
     }
-    // The proof goes when the primary purges its log, and a load would then destroy the only copy of the lost entries.
-    follower.service.following.report(Some(Problem::diverged()));
-    while !follower.store_marker().await {
-        sleep(RETRY_PERIOD).await;
-    }
-    std::future::pending().await
 }
 
 impl Follower {
@@ -86,21 +99,55 @@ impl Follower {
         self.service.following.progress.send_modify(|progress| {
             progress.complete_as_of = time;
             progress.is_resumed = is_resumed;
+            progress.follows_successor = self.marker.follows_successor;
         });
     }
 
-    /// Follows through one endpoint until that fails. The connection is new, so that a load balancer can choose another member.
-    async fn follow_member(&mut self, endpoint: &str) -> Result<Infallible, Problem> {
-        let client = self.config.client.clone().endpoints([endpoint]).deadline(RESPONSE_TIMEOUT).build();
+    fn report(&mut self, endpoint: &str, Problem { cause, detail }: Problem) {
+        if !self.service.raft.is_standby() {
+            return;
+        }
+        if self.logged.insert((endpoint.to_owned(), cause)) {
+            tracing::warn!(endpoint, cause, detail, "cannot follow the primary");
+        }
+        self.service.following.report(Some(Problem { cause, detail: format!("{endpoint}: {detail}") }));
+    }
+
+    async fn act_on_state(&self) -> Result<(), Problem> {
+        let appending = self.service.following.appending.lock().await;
+        takeover::act_on_state(&self.service, &appending).await
+    }
+
+    /// Records that the configured endpoints lead to a cluster that the followed one has replaced. This precedes the first entry
+    /// of that successor, which removes its address from the state.
+    pub(super) async fn note_successor(&mut self) -> Result<(), Problem> {
+        if !std::mem::replace(&mut self.marker.follows_successor, true) && !self.store_marker().await {
+            self.marker.follows_successor = false;
+            return Err(Problem::disk_full());
+        }
+        self.service.following.progress.send_modify(|progress| progress.follows_successor = true);
+        Ok(())
+    }
+
+    /// Follows through one endpoint until that fails, or this node is a member.
+    async fn follow_member(&mut self, endpoint: &str) -> Result<(), Problem> {
+        let client = self.config.client_at(endpoint, RESPONSE_TIMEOUT);
         let client = client.map_err(|error| Problem::new("unreachable", error))?;
-        loop {
+        while self.service.raft.is_standby() {
             let next = Instant::now() + POLL_PERIOD;
             let followed = match self.service.raft.last_entry() {
                 Some(last) if !self.service.raft.is_withdrawn() => self.poll(&client, last).await?,
                 Some(_) | None => Followed::Purged,
             };
             match if followed == Followed::Purged { Box::pin(self.load(&client)).await? } else { followed } {
-                Followed::Applied | Followed::Purged => sleep_until(next).await,
+                Followed::Applied | Followed::Purged => {
+                    self.service
+                        .following
+                        .progress
+                        .send_modify(|progress| progress.endpoint = Some(endpoint.to_owned()));
+                    self.act_on_state().await?;
+                    sleep_until(next).await;
+                }
                 Followed::Diverged => {
                     self.marker.has_diverged = true;
                     self.store_marker().await;
@@ -110,6 +157,7 @@ impl Follower {
                 Followed::Full => return Err(Problem::disk_full()),
             }
         }
+        Ok(())
     }
 
     async fn poll(&mut self, client: &Client, last: EntryId) -> Result<Followed, Problem> {
@@ -118,11 +166,21 @@ impl Follower {
         if active(SeededBug::StandbyTimeFromResponse) {
             sent = (Instant::now(), Timestamp::now());
         }
-        self.check_origin(&batch.origin)?;
+        self.check_batch(client, &batch).await?;
         let confirmed = batch.confirmed;
-        let raft = &self.service.raft;
+        let service = Arc::clone(&self.service);
+        let raft = &service.raft;
+        let appending = service.following.appending.lock().await;
+        if raft.last_entry() != Some(last) || !raft.is_standby() {
+            // It has become a member meanwhile.
+            return Ok(Followed::Applied);
+        }
         let followed = raft.follow(batch).await.map_err(Problem::invalid)?;
-        if followed != Followed::Applied || raft.is_withdrawn() {
+        drop(appending);
+        if followed != Followed::Applied
+            || raft.is_withdrawn()
+            || raft.lineage().succession.successor.is_some()
+        {
             return Ok(followed);
         }
         let Some(confirmed) = confirmed else {
@@ -139,7 +197,9 @@ impl Follower {
     }
 
     async fn download(&self, client: &Client, last: EntryId) -> Result<Bytes, Problem> {
-        let response = client.follow_log(self.service.api_node_id(), Some(&last.to_string())).await;
+        let address = Some(self.service.config.api_advertised.as_str());
+        let response =
+            client.follow_log_from(self.service.api_node_id(), address, Some(&last.to_string())).await;
         let mut response = response.map_err(|error| Problem::of_request(&error))?.value;
         let mut body = BytesMut::new();
         while let Some(chunk) = response.chunk().await.map_err(|error| Problem::of_transfer(&error))? {
@@ -151,11 +211,39 @@ impl Follower {
         Ok(body.freeze())
     }
 
+    /// Checks that a batch is from the cluster that this standby follows, or from a successor whose log continues its own.
+    async fn check_batch(&mut self, client: &Client, batch: &LogBatch) -> Result<(), Problem> {
+        let lineage = self.service.lineage();
+        let own = lineage.cluster_id.clone().unwrap_or_default();
+        if batch.origin.cluster_id == own {
+            let replaced = lineage.succession.successor.as_ref().map(|it| Problem::replaced(&it.cluster_id));
+            return replaced.map_or_else(|| self.check_origin(&batch.origin), Err);
+        }
+        let replacement = start_over::ask(client, &own).await;
+        if replacement.is_some() && batch.has_entries() {
+            self.check_key(&batch.origin)?;
+            return self.note_successor().await;
+        }
+        if replacement == Some(Replacement::Complete) && !batch.continues_log() {
+            let appending = self.service.following.appending.lock().await;
+            if self.service.raft.is_standby() {
+                start_over::start_over(&self.service).await;
+            }
+            drop(appending);
+        }
+        self.check_origin(&batch.origin)
+    }
+
     /// Checks that this standby may store the data of that cluster.
-    pub(super) fn check_origin(&self, origin: &Origin) -> Result<(), Problem> {
+    fn check_origin(&self, origin: &Origin) -> Result<(), Problem> {
+        self.check_source(origin, false)
+    }
+
+    /// The same for a cluster that `is_successor` of the one that `--cluster-id` names, or not.
+    pub(super) fn check_source(&self, origin: &Origin, is_successor: bool) -> Result<(), Problem> {
         let Service { raft, data, config, .. } = &*self.service;
         let own = raft.read(Origin::of).map_err(Problem::invalid)?;
-        let expected = data.cluster_id().or_else(|| config.cluster_id.clone());
+        let expected = data.cluster_id().or_else(|| config.cluster_id.clone().filter(|_| !is_successor));
         if let Some(expected) = expected.filter(|expected| *expected != origin.cluster_id) {
             let detail = format!(
                 "it is cluster {}, and this standby follows {expected}; to follow that cluster, start on an empty directory",
@@ -166,7 +254,11 @@ impl Follower {
         if own.is_some_and(|own| own.history_id != origin.history_id) {
             return Err(Problem::diverged());
         }
-        if origin.is_encrypted && !data.keys().has_file() && !self.config.allows_plaintext {
+        self.check_key(origin)
+    }
+
+    fn check_key(&self, origin: &Origin) -> Result<(), Problem> {
+        if origin.is_encrypted && !self.service.data.keys().has_file() && !self.config.allows_plaintext {
             let detail = "it is encrypted at rest; give this standby an --encryption-key-file with any key, or --standby-plaintext";
             return Err(Problem::new("encryption-key-missing", detail));
         }
@@ -188,6 +280,11 @@ impl Follower {
 
     /// Returns whether the marker was stored.
     async fn store_marker(&self) -> bool {
+        // The marker would make a member a standby again.
+        let _appending = self.service.following.appending.lock().await;
+        if !self.service.raft.is_standby() {
+            return true;
+        }
         let data = Arc::clone(&self.service.data);
         let marker = self.marker;
         let stored = tokio::task::spawn_blocking(move || data.store_standby_marker(marker)).await;

@@ -9,10 +9,16 @@ use holdfast_raft::supported_level;
 
 /// A reason, as the status reports it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Problem {
+pub(crate) struct Problem {
     /// One of those that `StandbyView` lists.
     pub(super) cause: &'static str,
     pub(super) detail: String,
+}
+
+impl Display for Problem {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(&self.detail)
+    }
 }
 
 impl Problem {
@@ -63,9 +69,16 @@ impl Problem {
     }
 
     pub(super) fn diverged() -> Self {
-        let detail = "the primary has lost committed entries that this standby has; promote this standby with --force to keep \
-                      them, or start it on an empty directory";
+        let detail = "the primary has lost committed entries that this standby has; to keep them, run \
+                      `holdfast standby switchover --force`, or else start it on an empty directory";
         Self::new("diverged", detail)
+    }
+
+    pub(super) fn replaced(successor: &str) -> Self {
+        Self::new(
+            "replaced",
+            format_args!("it has handed over to cluster {successor}, which this standby does not follow yet"),
+        )
     }
 
     pub(super) fn disk_full() -> Self {

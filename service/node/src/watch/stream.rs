@@ -15,10 +15,10 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::FutureExt;
 use holdfast_core::Revision;
 use holdfast_core::domain::ConfigEntry;
 use holdfast_runtime::drain::Drain;
+use holdfast_runtime::serving::{Serving, Work};
 use tokio::time::Instant;
 
 use crate::admission::{Charge, Permit, Purpose, SMALL_BYTES_MAX, run_holding};
@@ -268,7 +268,7 @@ impl<P: HistorySource> WatchStream<P> {
             if self.is_done {
                 return None;
             }
-            if self.drain.is_closed() {
+            if !self.drain.admits(Work::Request) {
                 self.count_end(EndKind::ShuttingDown);
                 return Some(self.end(WatchEndReason::ShuttingDown));
             }
@@ -303,18 +303,18 @@ impl<P: HistorySource> WatchStream<P> {
             if at_head {
                 self.mode = StreamMode::Live;
             }
-            if due <= Instant::now() && !(at_head && self.drain.behind().now_or_never().is_some()) {
+            if due <= Instant::now() && (!at_head || self.drain.admits(Work::Following)) {
                 return Some(WatchFrame::Progress(self.cursor));
             }
             if at_head && self.subscription.park(self.cursor, self.replaced) {
                 tokio::select! {
                     () = self.wakeups.wait() => {}
-                    () = self.drain.closing() => {}
-                    () = self.drain.behind() => {
-                        let reason =
-                            if self.drain.is_retired() { WatchEndReason::Retired } else { WatchEndReason::Isolated };
+                    // If the node is closed, the next turn of the loop ends the stream.
+                    state = self.drain.refusal(Work::Following) => if self.drain.admits(Work::Request) {
+                        let is_retired = state == Serving::Retired;
+                        let reason = if is_retired { WatchEndReason::Retired } else { WatchEndReason::Isolated };
                         self.end_after_queue(PendingEnd::Error(reason));
-                    }
+                    },
                     () = tokio::time::sleep_until(due) => {}
                 }
             }

@@ -569,12 +569,10 @@ async fn shutdown_ends_a_stream_with_a_resume_position() {
 
 #[tokio::test]
 async fn an_isolated_node_delivers_what_it_has_and_ends_with_a_resume_position() {
-    let mut node = WatchFixture::new();
-    let (isolation, isolated) = tokio::sync::watch::channel(false);
-    node.drain = node.drain.with_isolation(isolated);
+    let node = WatchFixture::new();
     let mut stream = node.watch("", StreamLimits::default());
     let written = node.write("a", 1);
-    isolation.send_replace(true);
+    node.control.publish(holdfast_runtime::serving::Serving::Isolated);
     assert_eq!(next_change(&mut stream).await, written);
     let end = stream.next().await;
     let Some(WatchFrame::End { reason: WatchEndReason::Isolated, resume: Some(resume) }) = end else {

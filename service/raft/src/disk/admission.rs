@@ -335,7 +335,10 @@ impl Handle {
             | Command::Annotated { command, .. }
             | Command::Holding { command, .. } => self.adds_data(command),
             // The policy is small and bounded, and a full disk must not prevent a revocation or a key rotation.
-            Command::Access(_) | Command::SetEncryptionKey { .. } | Command::Operate(_) => false,
+            Command::Access(_)
+            | Command::SetEncryptionKey { .. }
+            | Command::Operate(_)
+            | Command::Succession(_) => false,
             Command::History(HistoryCommand::Release(release)) => {
                 matches!(release.action, ReleaseAction::Create(_))
             }

@@ -70,7 +70,8 @@ impl Handle {
         if self.is_standby() {
             return self.inner.data.keys().first();
         }
-        if self.cluster_level() < Level::HOLDS {
+        // A new member can begin with the state of a predecessor, whose key it does not need.
+        if self.cluster_level() < Level::HOLDS || self.lineage().cluster_id != self.inner.data.cluster_id() {
             return None;
         }
         // A failed read stops the node.

@@ -57,8 +57,8 @@ impl Handle {
             }
         }
         tracing::warn!(
-            "this node was permanently removed from the cluster; it no longer serves requests and can be \
-             stopped"
+            "this node was permanently removed from the cluster, or a recovery has replaced that cluster; it no \
+             longer serves requests and can be stopped"
         );
         self.inner.removed.send_replace(true);
         self.raft.runtime_config().elect(false);

@@ -11,6 +11,7 @@ use holdfast_peer::{CallChannel, Channel, FileSpec, HandshakeRejection, Hello, P
 use holdfast_runtime::seeded_bugs::{self, SeededBug};
 use holdfast_storage::data_dir::{DataDir, OpenError};
 use holdfast_storage::snapshot_store::SnapshotStore;
+use holdfast_storage::state_db::StateDb;
 use openraft::async_runtime::watch::WatchReceiver;
 use tokio_util::sync::CancellationToken;
 
@@ -24,6 +25,7 @@ use crate::membership::addresses::KIND_ADVERTISED;
 use crate::membership::connectivity::KIND_CONNECTIVITY;
 use crate::membership::level::{KIND_LEVEL, supported_level};
 use crate::membership::locations::KIND_LOCATIONS;
+use crate::milestones::{MILESTONES_KEY, Milestones};
 use crate::replication::forward::{self, ForwardHandler, KIND_FORWARD};
 use crate::replication::network::{
     KIND_APPEND, KIND_DISK, KIND_PRE_VOTE, KIND_TRANSFER, KIND_VOTE, SnapshotHeader, encode_error,
@@ -203,7 +205,14 @@ impl RaftPeers {
         let SnapshotHeader { vote, manifest: _ } = codec::decode(&[], header)?;
         let (incoming, permit) = self.snapshot_receiver.take_verified().await?;
         let meta = meta_of(incoming.meta())?;
-        self.handle.check_leader_log(vote, meta.last_log_id).await?;
+        let files = incoming.files_dir();
+        let data = Arc::clone(&self.data);
+        // The installation reports a state that cannot be opened.
+        let read = move || {
+            StateDb::open_checkpoint(&files).ok()?.unlock(data.keys()).ok()?.get(&MILESTONES_KEY).ok()?
+        };
+        let Milestones(earlier) = Milestones::of(tokio::task::spawn_blocking(read).await?);
+        self.handle.check_leader_log(vote, earlier.into_iter().chain(meta.last_log_id)).await?;
         let last = meta.last_log_id.map_or(0, |id| id.index());
         let is_for_rebuild = self.handle.consistency().rebuilds.take_expectation();
         if is_for_rebuild && self.handle.status().leading.is_some() {
@@ -250,13 +259,15 @@ fn without_later_commit(mut request: AppendEntriesRequest) -> AppendEntriesReque
 impl PeerService for RaftPeers {
     async fn admit(&self, hello: &Hello) -> Result<(), HandshakeRejection> {
         let node = self.handle.status().node;
-        if hello.to != node {
-            return Err(HandshakeRejection::WrongNode { actual: node });
-        }
+        // This is first, because a member of a recovered cluster dials the node that had this address. It must learn that it is
+        // out, or it would form a quorum with the other old members.
         match self.handle.read(|view| view.is_removed(hello.from)) {
             Ok(false) => {}
             Ok(true) => return Err(HandshakeRejection::Removed),
             Err(_) => return Err(HandshakeRejection::NotAccepting),
+        }
+        if hello.to != node {
+            return Err(HandshakeRejection::WrongNode { actual: node });
         }
         if let Some(own) = self.data.cluster_id() {
             return if own == hello.cluster_id {

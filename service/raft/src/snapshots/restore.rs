@@ -15,7 +15,8 @@ use std::sync::Arc;
 use holdfast_core::NamespaceName;
 use holdfast_core::access::Policy;
 use holdfast_core::domain::{
-    Command, ConfigItem, Lineage, Machine, OperatingState, Proposal, RestoreKind, SessionSpec, View,
+    Command, ConfigItem, Fault, Lineage, Machine, Proposal, RestoreKind, SessionSpec, Succession, Tables,
+    View,
 };
 use holdfast_core::{LeaderId, Member, NodeId, Revision, SessionId, Term};
 use holdfast_storage::data_dir::DataDir;
@@ -37,6 +38,11 @@ pub fn history_if_retired(state: &StateDb) -> io::Result<Option<u64>> {
     Ok(machine.operating_state().is_retired.then_some(machine.meta().history_id))
 }
 
+/// Returns the predecessors and the successor of a state that no state machine is using.
+pub fn stored_succession(state: &StateDb) -> io::Result<Arc<Succession>> {
+    Ok(Arc::clone(load_machine(state)?.succession()))
+}
+
 /// Returns the access policy of a state that no state machine is using.
 pub fn stored_policy(state: &StateDb) -> io::Result<Arc<Policy>> {
     Ok(Arc::clone(load_machine(state)?.policy()))
@@ -49,6 +55,8 @@ pub struct OldLeases {
     pub longest: Option<(SessionId, SessionSpec)>,
     /// The rest of that cluster's own quiet period, in milliseconds.
     pub quiet_ms: u64,
+    /// That cluster's limit of leases, which also covers the sessions that the state lacks.
+    pub lease_ms_max: Option<u64>,
 }
 
 impl OldLeases {
@@ -57,21 +65,25 @@ impl OldLeases {
     pub fn with(self, other: Self) -> Self {
         let longest =
             other.longest.into_iter().chain(self.longest).max_by_key(|(_, spec)| spec.exclusion_ms());
-        Self { longest, quiet_ms: self.quiet_ms.max(other.quiet_ms) }
+        let lease_ms_max = self.lease_ms_max.max(other.lease_ms_max);
+        Self { longest, quiet_ms: self.quiet_ms.max(other.quiet_ms), lease_ms_max }
     }
 
-    /// Returns the parameters of a session that has only a TTL.
-    pub const fn spec(ttl_ms: u64) -> SessionSpec {
-        SessionSpec { ttl_ms, name: String::new(), labels: BTreeMap::new(), lock_delay_ms: 0 }
+    /// Returns the leases of a state. It reads all sessions.
+    pub fn of(view: &View<'_, impl Tables>) -> Result<Self, Fault> {
+        Ok(Self {
+            longest: view.longest_session()?,
+            quiet_ms: view.operating_state()?.quiet_until.ms_since(view.meta()?.time),
+            lease_ms_max: view.succession()?.lease_ms_max,
+        })
     }
 }
 
 /// Returns the leases of a state that no state machine is using.
 pub fn old_leases(state: &StateDb) -> io::Result<OldLeases> {
-    let machine = load_machine(state)?;
-    let OperatingState { quiet_until, .. } = machine.operating_state();
-    let longest = View::new(&LiveReader::new(state)).longest_session().map_err(io::Error::other)?;
-    Ok(OldLeases { longest, quiet_ms: quiet_until.ms_since(machine.meta().time) })
+    // This rejects the state of a newer build.
+    load_machine(state)?;
+    OldLeases::of(&View::new(&LiveReader::new(state))).map_err(io::Error::other)
 }
 
 /// Converts the restored rows to the state after the first entry of a new lineage.

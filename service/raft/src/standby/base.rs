@@ -8,6 +8,7 @@ use holdfast_storage::state_db::{APPLIED_KEY, StateDb};
 
 use super::Followed;
 use crate::health::hash_tracker::{HASH_KEY, verify_rows};
+use crate::milestones::{MILESTONES_KEY, Milestones};
 use crate::snapshots::SnapshotFiles;
 use crate::snapshots::export::failed;
 use crate::state_machine::{applied_row, load_machine};
@@ -21,13 +22,16 @@ pub struct Position {
     pub applied: Vec<u8>,
     /// The state hash. A restored state has none before its first entry.
     pub hash: Option<Vec<u8>>,
+    /// The first entries of the recent leaderships. A member of an earlier release has none.
+    pub milestones: Option<Vec<u8>>,
 }
 
 impl Export<'_> {
     /// Returns the position of this state in the log.
     pub fn position(&self) -> Result<Position, ReadError> {
         let applied = self.view.get(&APPLIED_KEY).map_err(failed)?.unwrap_or_default();
-        Ok(Position { applied, hash: self.view.get(&HASH_KEY).map_err(failed)? })
+        let hash = self.view.get(&HASH_KEY).map_err(failed)?;
+        Ok(Position { applied, hash, milestones: self.view.get(&MILESTONES_KEY).map_err(failed)? })
     }
 }
 
@@ -42,7 +46,11 @@ impl BaseState {
 
     /// Stores the position, and checks that this build can continue from the state. Blocks.
     fn complete(&self, position: &Position) -> io::Result<SnapshotMeta> {
-        self.0.write([(APPLIED_KEY, Some(&position.applied)), (HASH_KEY, position.hash.as_ref())])?;
+        self.0.write([
+            (APPLIED_KEY, Some(&position.applied)),
+            (HASH_KEY, position.hash.as_ref()),
+            (MILESTONES_KEY, position.milestones.as_ref()),
+        ])?;
         if self.0.read(|view| verify_rows(view, || true))? == Some(false) {
             return Err(io::Error::other("its rows do not match their hash"));
         }
@@ -63,6 +71,10 @@ impl Handle {
     /// # Errors
     /// The base is damaged, or older than this node's state. That state then stays.
     pub async fn install_base(&self, base: BaseState, position: Position) -> io::Result<Followed> {
+        let milestones = Milestones::of(position.milestones.clone());
+        if self.last_log_id().is_some_and(|own| milestones.exclude(own)) {
+            return Ok(Followed::Diverged);
+        }
         let completing =
             tokio::task::spawn_blocking(move || base.complete(&position).map(|meta| (base, meta)));
         let (BaseState(state), meta) = completing.await??;

@@ -52,6 +52,16 @@ impl LogBatch {
     /// No batch is larger: it has one message of entries, which the largest entry can exceed.
     pub const BYTES_MAX: usize = holdfast_core::limits::TREE_ENTRY_BYTES_MAX + (4 << 20);
 
+    /// Returns whether it has entries. They follow the standby's last one, which proves that both have the same history.
+    pub const fn has_entries(&self) -> bool {
+        matches!(&self.continuation, Continuation::Entries(request) if !request.entries.is_empty())
+    }
+
+    /// Returns whether the member's log may continue the standby's.
+    pub const fn continues_log(&self) -> bool {
+        matches!(self.continuation, Continuation::Entries(_))
+    }
+
     pub fn encode(&self) -> Bytes {
         codec::encode(&[], self)
     }

@@ -3,11 +3,11 @@
 use std::io;
 use std::sync::Arc;
 
-use holdfast_core::domain::Level;
+use holdfast_core::domain::{Command, Level, Proposal, SuccessionCommand};
 
 use super::batch::{Continuation, LogBatch};
 use crate::health::hash_tracker::HashReport;
-use crate::types::{AppendEntriesRequest, Entry, LogId, Vote};
+use crate::types::{AppendEntriesRequest, Entry, LogId, Payload, Vote};
 use crate::{Handle, codec, supported_level};
 
 /// The result of a batch.
@@ -53,6 +53,10 @@ impl Handle {
             followed = Followed::LevelUnsupported(codec::entry_level(&entries[at]));
             entries.truncate(at);
         }
+        // A successor's log goes on right after the handover, so any later entry of the old cluster would conflict with it.
+        if let Some(at) = entries.iter().position(is_handover) {
+            entries.truncate(at + 1);
+        }
         if let Some(newest) = entries.last() {
             self.inner.health.record_leader_commit(newest.log_id.index);
             let admitted = if self.is_log_full() { 0 } else { self.admit_entries(&entries).await };
@@ -66,7 +70,7 @@ impl Handle {
         Ok(followed)
     }
 
-    async fn append_committed(&self, after: LogId, entries: Vec<Entry>) -> io::Result<()> {
+    pub(super) async fn append_committed(&self, after: LogId, entries: Vec<Entry>) -> io::Result<()> {
         let last = entries.last().map_or(after, |entry| entry.log_id);
         let vote = self.vote_up_to(last)?;
         let request =
@@ -97,6 +101,13 @@ impl Handle {
         }
         Ok(())
     }
+}
+
+fn is_handover(entry: &Entry) -> bool {
+    let Payload::Normal(bytes) = &entry.payload else { return false };
+    let is_one =
+        |proposal: Proposal| matches!(proposal.command, Command::Succession(SuccessionCommand::HandOver(_)));
+    codec::entry_level(entry) >= Level::SUCCESSION && Proposal::decode(&bytes.0).is_ok_and(is_one)
 }
 
 /// Returns whether the entries follow `last` without a gap. openraft panics otherwise.

@@ -7,12 +7,14 @@
 //! ```
 //!
 //! openraft accepts entries on a node that is not a member, and never lets it campaign. So a standby has the log, the apply and
-//! the erasure of any follower, and cannot grant anything.
+//! the erasure of any follower, and cannot grant anything. To take over, it appends entries of its own that make it the only
+//! voter (`takeover`).
 
 mod base;
 mod batch;
 mod follower;
 mod source;
+mod takeover;
 
 pub use self::base::{BaseState, Position};
 pub use self::batch::{LogBatch, Origin};
@@ -22,6 +24,12 @@ use crate::Handle;
 impl Handle {
     /// Returns whether this node is a standby.
     pub fn is_standby(&self) -> bool {
-        self.inner.data.is_standby()
+        *self.inner.is_standby.borrow()
+    }
+
+    /// Waits until this node is no standby.
+    pub async fn wait_until_member(&self) {
+        // The channel cannot close, because this has its sender.
+        drop(self.inner.is_standby.subscribe().wait_for(|is_standby| !is_standby).await);
     }
 }

@@ -29,11 +29,12 @@ use openraft::storage::{EntryResponder, RaftStateMachine};
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
-use crate::applied::{AppliedEntry, AppliedPosition, Notice};
+use crate::applied::{AppliedEntry, AppliedPosition, ClusterLineage, Notice};
 use crate::codec;
 use crate::counters::RaftCounters;
 use crate::health::hash_tracker::{HASH_KEY, HashTracker, StoredHash};
 use crate::membership::level::supported_level;
+use crate::milestones::{MILESTONES_KEY, Milestones};
 use crate::probe::{self, RaftStep};
 use crate::replication::log_store::LogStore;
 use crate::replication::pacing::ApplyLoad;
@@ -77,6 +78,7 @@ pub(crate) struct StateMachine {
     machine: Machine,
     last_applied: Option<LogId>,
     membership: StoredMembership,
+    milestones: Milestones,
     hash: StoredHash,
     hash_tracker: Arc<HashTracker>,
     data: Arc<DataDir>,
@@ -86,6 +88,7 @@ pub(crate) struct StateMachine {
     catch_up_tracker: Arc<CatchUpTracker>,
     counters: Arc<RaftCounters>,
     applied: watch::Sender<AppliedPosition>,
+    lineage: watch::Sender<Arc<ClusterLineage>>,
     policy: watch::Sender<Arc<Policy>>,
     releases_changed: watch::Sender<()>,
     notices: mpsc::Sender<Notice>,
@@ -101,6 +104,7 @@ pub(super) struct StateMachineParts {
     pub(super) catch_up_tracker: Arc<CatchUpTracker>,
     pub(super) counters: Arc<RaftCounters>,
     pub(super) applied: watch::Sender<AppliedPosition>,
+    pub(super) lineage: watch::Sender<Arc<ClusterLineage>>,
     pub(super) policy: watch::Sender<Arc<Policy>>,
     pub(super) releases_changed: watch::Sender<()>,
     pub(super) notices: mpsc::Sender<Notice>,
@@ -118,6 +122,7 @@ impl StateMachine {
             catch_up_tracker,
             counters,
             applied,
+            lineage,
             policy,
             releases_changed,
             notices,
@@ -129,6 +134,7 @@ impl StateMachine {
             machine,
             last_applied: None,
             membership: StoredMembership::default(),
+            milestones: Milestones::default(),
             hash: StoredHash::default(),
             hash_tracker,
             data,
@@ -137,6 +143,7 @@ impl StateMachine {
             catch_up_tracker,
             counters,
             applied,
+            lineage,
             policy,
             releases_changed,
             notices,
@@ -152,6 +159,7 @@ impl StateMachine {
         let row = applied_row(|key| state.get(key))?;
         self.last_applied = row.last_log_id;
         self.membership = row.last_membership;
+        self.milestones = Milestones::of(state.get(&MILESTONES_KEY)?);
         let index = self.last_applied.map(|id| id.index());
         self.hash = StoredHash::load(&state, index)?;
         self.hash_tracker.load(&state, index, self.hash)?;
@@ -165,6 +173,10 @@ impl StateMachine {
             index: self.last_applied.map_or(0, |id| id.index),
             hash: self.hash.hash,
         });
+        // This is first, so that whoever has waited for an entry finds its result here.
+        if !self.lineage.borrow().is_of(&self.machine) {
+            self.lineage.send_replace(Arc::new(ClusterLineage::of(&self.machine)));
+        }
         let meta = self.machine.meta();
         self.applied.send_replace(AppliedPosition {
             leader: self.last_applied.map(|id| leader_of(&id)),
@@ -285,6 +297,7 @@ impl StateMachine {
             machine: std::mem::replace(&mut self.machine, copy),
             last_applied: self.last_applied,
             membership: self.membership.clone(),
+            milestones: std::mem::take(&mut self.milestones),
             hash: self.hash,
             hash_tracker: Arc::clone(&self.hash_tracker),
             data: Arc::clone(&self.data),
@@ -294,6 +307,7 @@ impl StateMachine {
             catch_up_tracker: Arc::clone(&self.catch_up_tracker),
             counters: Arc::clone(&self.counters),
             applied: self.applied.clone(),
+            lineage: self.lineage.clone(),
             policy: self.policy.clone(),
             releases_changed: self.releases_changed.clone(),
             notices: self.notices.clone(),
@@ -319,6 +333,8 @@ impl StateMachine {
         let mut load = ApplyLoad::default();
         let mut background_since = None;
         let mut changes_releases = false;
+        let mut begins_history = false;
+        let mut has_new_leader = false;
 
         // A deletion of recent versions must begin a batch, so that the view that is kept for it has all earlier entries.
         while batch.bytes() < APPLY_BYTES_MAX
@@ -350,6 +366,7 @@ impl StateMachine {
                     });
                     changes_releases |=
                         matches!(applied.outcome, Ok(holdfast_core::domain::Success::Release(_)));
+                    begins_history |= proposal.command.begins_history();
                     time = time.max(proposal.time);
                     commands.push(AppliedEntry {
                         events: applied.events.len(),
@@ -361,6 +378,7 @@ impl StateMachine {
                 }
             };
             self.last_applied = Some(entry.log_id);
+            has_new_leader |= self.milestones.record(entry.log_id);
             responses.extend(responder.map(|responder| (responder, response)));
         }
 
@@ -381,11 +399,14 @@ impl StateMachine {
             (APPLIED_KEY, codec::encode(&APPLIED_KEY, &applied)),
             (HASH_KEY, codec::encode(&HASH_KEY, &self.hash)),
         ];
+        let milestones =
+            has_new_leader.then(|| (MILESTONES_KEY, codec::encode(&MILESTONES_KEY, &self.milestones)));
+        let own = own.into_iter().chain(milestones);
         self.publish_policy();
         if bytes < INGEST_BYTES_MIN {
             state.write_behind(|add| {
                 tables::for_each_row(changes, &mut *add);
-                own.iter().for_each(|(key, value)| add(key, Some(value)));
+                own.for_each(|(key, value)| add(&key, Some(&value)));
             })?;
         } else {
             // Ingestion needs ascending keys. Those of `own` are in order, and sort after all tables.
@@ -404,14 +425,15 @@ impl StateMachine {
         // The position is published after the write, so that a read that waited for it finds the rows. The responses go
         // last, so that a client that gets one finds its revision published.
         self.publish();
-        if changes_releases {
+        if changes_releases || begins_history {
             self.releases_changed.send_replace(());
         }
         // A revision need not have an event, and keepalives and watches wait for it all the same.
         let revision = self.machine.meta().revision;
         let is_new = before < revision && !active(SeededBug::RevisionWithoutNotice);
         if let Some(permit) = permit.filter(|_| is_new || !events.is_empty()) {
-            permit.send(Notice::Applied { events, entries: commands, revision });
+            let applied = Notice::Applied { events, entries: commands, revision };
+            permit.send(if begins_history { Notice::Replaced } else { applied });
         }
         for (responder, response) in responses {
             responder.send(response);

@@ -32,6 +32,7 @@ impl StateMachine {
             catch_up_tracker: Arc::clone(&self.catch_up_tracker),
             counters: Arc::clone(&self.counters),
             applied: watch::Sender::new(AppliedPosition::default()),
+            lineage: watch::Sender::default(),
             policy: watch::Sender::default(),
             notices,
         });

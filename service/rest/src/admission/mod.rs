@@ -154,6 +154,13 @@ async fn handle(
         Ok(()) => conditions::reject_unsupported(&mut request, route).await,
         forbidden => forbidden,
     };
+    let checked = match (checked, crate::succession::guard_cluster(request.headers())) {
+        // Boxed, so that other requests need no memory for this case.
+        (Ok(()), Some(cluster)) => Box::pin(app.service.check_guard_cluster(&admitted.caller, &cluster))
+            .await
+            .map_err(ApiError::from),
+        (checked, _) => checked,
+    };
     let prepared = match checked {
         Ok(()) => idempotency::register_key(&app.service, &admitted.caller, &mut request, route).await,
         rejected => rejected,

@@ -224,6 +224,11 @@ fn headers() -> Value {
             text("^[A-Za-z0-9_.-]{1,64}$"),
             json!("7f3a"),
         ),
+        header::CLUSTER_REPLACES: header(
+            "Ids of the clusters that this one has replaced, the newest first. A client that has seen them repeats them in `Replaced-Clusters`, and their nodes then reject its requests.",
+            text("^[A-Za-z0-9_.-]{1,64}(, [A-Za-z0-9_.-]{1,64})*$"),
+            json!("5b1d, 9c0e"),
+        ),
         header::SERVED_BY: header(
             "Id of the node that executed the request. For a forwarded request, and for a read that the leader confirmed, this is the leader.",
             text("^[0-9a-f]{16}$"),

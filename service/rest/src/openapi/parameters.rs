@@ -156,7 +156,7 @@ pub(super) fn in_header(kind: RequestHeader) -> Value {
         ),
         RequestHeader::Guard => (
             header::GUARD,
-            "Write only if this lock is held, or this election is led, with exactly this fencing token. Percent-encode `%`, `;`, spaces and what is not ASCII in the name.",
+            "Write only if this lock is held, or this election is led, with exactly this fencing token. Percent-encode `%`, `;`, spaces and what is not ASCII in the name. With `Guard-Cluster`, the lock must also be from that cluster, or from one whose sessions this one has kept.",
             format!("(lock|election)={bounded}; token={number}"),
             "lock=jobs/nightly; token=812",
         ),

@@ -401,8 +401,14 @@ fn binary() -> Value {
 
 /// Returns references to these response headers and to the common ones.
 pub(super) fn header_references(own: &[&str]) -> Value {
-    let common =
-        [header::REVISION, header::CLUSTER_ID, header::SERVED_BY, header::LEADER_ADDRESS, header::REQUEST_ID];
+    let common = [
+        header::REVISION,
+        header::CLUSTER_ID,
+        header::CLUSTER_REPLACES,
+        header::SERVED_BY,
+        header::LEADER_ADDRESS,
+        header::REQUEST_ID,
+    ];
     let reference = |name: &str| (name.to_owned(), json!({ "$ref": format!("#/components/headers/{name}") }));
     common.iter().chain(own).map(|name| reference(name)).collect::<Map<_, _>>().into()
 }

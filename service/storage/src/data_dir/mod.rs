@@ -14,13 +14,14 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 pub use aside::set_aside;
 use bytes::Bytes;
 use holdfast_core::NodeId;
 use parking_lot::Mutex;
 pub use repair::{Repair, RepairError};
-pub use restoring::{NewDirectory, Occupant, RestoreTarget, Restored};
+pub use restoring::{AwaitedHandover, NewDirectory, Occupant, RestoreTarget, Restored};
 use rustix::fs::FlockOperation;
 use serde::{Deserialize, Serialize};
 pub use standby::StandbyMarker;
@@ -123,9 +124,10 @@ pub enum OpenError {
         "data directory {} belongs to {}",
         path.display(),
         if *was_standby {
-            "a standby; start it with --standby-of, or make a cluster from it with `holdfast standby promote`"
+            "a standby; start it with --standby-of, and make a cluster from it with `holdfast standby switchover`"
         } else {
-            "a member of a cluster; start a standby on an empty directory"
+            "a member of a cluster that no cluster at --standby-of is known to have replaced; check that the successor \
+             can be reached, or start a standby on an empty directory"
         }
     )]
     OtherRole {
@@ -133,6 +135,15 @@ pub enum OpenError {
         path: PathBuf,
         /// Whether it is a standby's.
         was_standby: bool,
+    },
+    /// It is a promoted copy, and the old cluster may not have named it as its successor.
+    #[error(
+        "data directory {} is from a promotion that was interrupted; repeat the same `holdfast standby promote`",
+        path.display()
+    )]
+    AwaitsHandover {
+        /// The directory.
+        path: PathBuf,
     },
     /// Written by a newer build.
     #[error("{}: {source}", path.display())]
@@ -199,7 +210,7 @@ pub struct DataDir {
     space: watch::Sender<Space>,
     volume: Arc<Volume>,
     keys: Keys,
-    is_standby: bool,
+    is_standby: AtomicBool,
     /// Released on drop.
     _lock: DirLock,
 }
@@ -216,6 +227,7 @@ impl DataDir {
             check_ours(root, &names_in(root)?)?;
         }
         let lock = lock(root)?;
+        aside::finish_moves(root)?;
         let names = names_in(root)?;
         check_ours(root, &names)?;
         let has = |wanted: &str| names.iter().any(|name| name == wanted);
@@ -223,7 +235,13 @@ impl DataDir {
         let identity = if was_used {
             let identity = read_identity(root)?;
             check_name(root, &identity, name)?;
-            check_expected(root, &identity, expected)?;
+            // The cluster of a standby can be replaced, so only its state can tell whether it is the expected one.
+            if !standby::is_or_was_marked(&names) {
+                check_expected(root, &identity, expected)?;
+            }
+            if has(restoring::AWAITS_HANDOVER) {
+                return Err(OpenError::AwaitsHandover { path: root.to_owned() });
+            }
             named(root, identity, name)?
         } else {
             first_start(root, name, expected)?
@@ -235,14 +253,14 @@ impl DataDir {
             space: watch::Sender::default(),
             volume: Arc::new(Volume::new(root)),
             keys: Keys::default(),
-            is_standby: was_used && standby::is_marked(&names),
+            is_standby: (was_used && standby::is_marked(&names)).into(),
             _lock: lock,
         };
         dir.check_complete()?;
         // A killed process may have replaced the identity or the state pointer without the sync that follows.
         durable::sync_dir(root).map_err(|source| io_error("sync", root, source))?;
         dir.remove_leftovers()?;
-        if dir.is_standby {
+        if dir.is_standby.load(Ordering::SeqCst) {
             StandbyMarker::forget_unproven_time(root)?;
         }
         Ok(dir)
@@ -329,6 +347,15 @@ impl DataDir {
             NodeIdentity { cluster_id: Some(cluster_id.to_owned()), is_bootstrap_node, ..identity.clone() };
         write_identity(&self.root, &entered).inspect_err(|error| self.note_failure(error))?;
         *identity = entered;
+        Ok(())
+    }
+
+    /// Durably records that the cluster which this standby follows goes on under another id. Blocks.
+    pub fn follow_successor(&self, cluster_id: &str) -> Result<(), OpenError> {
+        let renamed = NodeIdentity { cluster_id: Some(cluster_id.to_owned()), ..self.identity() };
+        // Every request reads the identity, so its lock is not held during the write. Only one task changes that of a standby.
+        write_identity(&self.root, &renamed).inspect_err(|error| self.note_failure(error))?;
+        *self.identity.lock() = renamed;
         Ok(())
     }
 
@@ -501,7 +528,7 @@ fn create_layout(root: &Path) -> Result<String, OpenError> {
 /// Removes the files of an interrupted first start.
 fn clear(root: &Path) -> Result<(), OpenError> {
     for name in names_in(root)? {
-        if ![LOCK, LOST_AND_FOUND, FIRST_START].contains(&&*name) {
+        if !aside::is_foreign(&name) && name != FIRST_START {
             remove(&root.join(name))?;
         }
     }
@@ -518,15 +545,14 @@ fn complete(root: &Path, state: &str, identity: &NodeIdentity) -> Result<(), Ope
 
 /// Checks that the directory belongs to a node, holds an interrupted first start, or is empty.
 fn check_ours(root: &Path, names: &[String]) -> Result<(), OpenError> {
-    if names.iter().any(|name| name == IDENTITY || name == FIRST_START) {
+    if names.iter().any(|name| name == IDENTITY || name == FIRST_START) || aside::is_moving(names) {
         return Ok(());
     }
     check_empty(root, names)
 }
 
 fn check_empty(root: &Path, names: &[String]) -> Result<(), OpenError> {
-    let ours =
-        |name: &str| [LOCK, LOST_AND_FOUND].contains(&name) || name == format!("{FIRST_START}.{TEMPORARY}");
+    let ours = |name: &str| aside::is_foreign(name) || name == format!("{FIRST_START}.{TEMPORARY}");
     match names.iter().find(|name| !ours(name)) {
         None => Ok(()),
         Some(name) if [LOG, STATE, SNAPSHOTS, CURRENT_STATE, RESERVE].contains(&&**name) => {

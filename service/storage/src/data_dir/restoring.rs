@@ -3,6 +3,7 @@
 //! ```text
 //!   empty target       built in place, like a first start: if interrupted, it counts as empty
 //!   target with data   built beside it, then exchanged atomically: one of the two is always in place
+//!   a mount point      built inside it, then moved up: an interrupted move is finished before any use
 //! ```
 
 use std::fs;
@@ -11,9 +12,10 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{CWD, RenameFlags};
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::aside::free_name_beside;
+use super::aside;
 use super::{
     DataDir, FIRST_START, IDENTITY, NodeIdentity, OpenError, RESTORED, STATE, check_empty, clear, complete,
     create_layout, io_error, lock, names_in, new_node_id, read, read_identity, remove, sync_parent, write,
@@ -33,6 +35,38 @@ pub struct Restored {
     pub revision: u64,
 }
 
+/// The file that keeps a promoted copy from starting until the old cluster has named it as its successor.
+pub(super) const AWAITS_HANDOVER: &str = "AWAITS_HANDOVER";
+const AWAITED_RECORD: RecordKind = RecordKind { what: "awaited handover", version: 1 };
+
+/// The handover that a promoted copy needs.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AwaitedHandover {
+    /// The old cluster.
+    pub cluster_id: String,
+    /// Its revision in the copy.
+    pub revision: u64,
+}
+
+impl AwaitedHandover {
+    /// Returns the handover that a complete directory awaits, if any.
+    pub fn of(root: &Path) -> Result<Option<Self>, OpenError> {
+        read_optional(root, AWAITS_HANDOVER, AWAITED_RECORD)
+    }
+
+    /// Lets the directory start.
+    pub fn confirm(root: &Path) -> Result<(), OpenError> {
+        remove(&root.join(AWAITS_HANDOVER))?;
+        durable::sync_dir(root).map_err(|source| io_error("sync", root, source))
+    }
+
+    /// Empties the directory, because its handover was rejected.
+    pub fn give_up(root: &Path) -> Result<(), OpenError> {
+        let _lock = lock(root)?;
+        empty(root)
+    }
+}
+
 /// The data that a directory already holds.
 #[derive(Debug)]
 pub enum Occupant {
@@ -45,9 +79,17 @@ pub enum Occupant {
 }
 
 impl Occupant {
-    /// Returns the data in a directory, or `None` if that is missing or was never used. Changes nothing.
+    /// Returns the data in a directory, or `None` if that is missing or was never used. It changes nothing, but finishes an
+    /// interrupted move.
     pub fn of(root: &Path) -> Result<Option<Self>, OpenError> {
-        if root.is_dir() { occupant(root) } else { Ok(None) }
+        if !root.is_dir() {
+            return Ok(None);
+        }
+        if aside::is_moving(&names_in(root)?) {
+            let _lock = lock(root)?;
+            aside::finish_moves(root)?;
+        }
+        occupant(root)
     }
 }
 
@@ -82,11 +124,10 @@ impl NewDirectory {
     /// until the new directory is complete.
     ///
     /// # Errors
-    /// As [`DataDir::open`], and if the directory to replace is a mount point.
+    /// As [`DataDir::open`].
     pub fn begin(target: &Path, replace: bool) -> Result<RestoreTarget, OpenError> {
         // A directory that is not replaced does not even get a lock file.
-        if target.is_dir()
-            && let Some(occupant) = occupant(target)?
+        if let Some(occupant) = Occupant::of(target)?
             && !replace
         {
             return Ok(RestoreTarget::Taken(occupant));
@@ -97,9 +138,9 @@ impl NewDirectory {
         match occupant(&target)? {
             None => Self::make(target, is_new, None, vec![held]).map(RestoreTarget::Free),
             Some(_) if replace => {
-                let beside = free_name_beside(&target)?;
-                let locks = vec![held, lock(&beside)?];
-                Self::make(beside, true, Some(target), locks).map(RestoreTarget::Free)
+                let place = aside::place_for_replacement(&target)?;
+                let locks = vec![held, lock(&place)?];
+                Self::make(place, true, Some(target), locks).map(RestoreTarget::Free)
             }
             // Another process initialized it before the lock was acquired.
             Some(occupant) => Ok(RestoreTarget::Taken(occupant)),
@@ -122,6 +163,11 @@ impl NewDirectory {
         self.root.join(STATE).join(&self.state)
     }
 
+    /// Keeps the directory from starting until [`AwaitedHandover::confirm`].
+    pub fn await_handover(&self, awaited: &AwaitedHandover) -> Result<(), OpenError> {
+        write_record(&self.root, AWAITS_HANDOVER, AWAITED_RECORD, awaited)
+    }
+
     /// Durably installs the directory with `identity`. Returns the new path of the data that it replaced.
     ///
     /// # Errors
@@ -131,15 +177,17 @@ impl NewDirectory {
         identity: &NodeIdentity,
         restored: &Restored,
     ) -> Result<Option<PathBuf>, OpenError> {
-        let payload = postcard::to_stdvec(restored).expect("it is a few numbers");
-        let record = RESTORED_RECORD.seal(RESTORED.as_bytes(), |out| out.extend_from_slice(&payload));
-        write(&self.root, RESTORED, &record)?;
+        write_record(&self.root, RESTORED, RESTORED_RECORD, restored)?;
         complete(&self.root, &self.state, identity)?;
         self.inherit_access().map_err(|source| io_error("set the mode and owner of", &self.root, source))?;
         let Some(target) = self.replaces.clone() else {
             self.complete = true;
             return Ok(None);
         };
+        if self.root.starts_with(&target) {
+            self.complete = true;
+            return aside::replace_from_inside(&target, &self.root).map(Some);
+        }
         rustix::fs::renameat_with(CWD, &self.root, CWD, &target, RenameFlags::EXCHANGE)
             .map_err(|error| io_error("replace", &target, error.into()))?;
         // After the exchange, `root` names the old directory.
@@ -173,15 +221,15 @@ impl NewDirectory {
         }
         if self.replaces.is_some() { fs::set_permissions(&self.root, target.permissions()) } else { Ok(()) }
     }
+}
 
-    /// Removes everything but the directory itself, in an order that a crash may interrupt.
-    fn empty(&self) -> Result<(), OpenError> {
-        if !self.root.join(FIRST_START).exists() {
-            write(&self.root, FIRST_START, &[])?;
-        }
-        clear(&self.root)?;
-        remove(&self.root.join(FIRST_START))
+/// Removes everything but the directory itself, in an order that a crash may interrupt.
+fn empty(root: &Path) -> Result<(), OpenError> {
+    if !root.join(FIRST_START).exists() {
+        write(root, FIRST_START, &[])?;
     }
+    clear(root)?;
+    remove(&root.join(FIRST_START))
 }
 
 impl Drop for NewDirectory {
@@ -189,7 +237,7 @@ impl Drop for NewDirectory {
         if self.complete {
             return;
         }
-        let removed = if self.is_new { remove(&self.root) } else { self.empty() };
+        let removed = if self.is_new { remove(&self.root) } else { empty(&self.root) };
         // Any leftovers count as an interrupted first start.
         if let Err(error) = removed {
             tracing::warn!(%error, "failed to remove an incomplete data directory");
@@ -249,10 +297,22 @@ fn occupant(root: &Path) -> Result<Option<Occupant>, OpenError> {
 }
 
 fn read_restored(root: &Path) -> Result<Option<Restored>, OpenError> {
-    match read(root, RESTORED, RESTORED_RECORD) {
+    read_optional(root, RESTORED, RESTORED_RECORD)
+}
+
+fn write_record(root: &Path, name: &str, kind: RecordKind, value: &impl Serialize) -> Result<(), OpenError> {
+    let payload = postcard::to_stdvec(value).expect("it is a few numbers and strings");
+    write(root, name, &kind.seal(name.as_bytes(), |out| out.extend_from_slice(&payload)))
+}
+
+fn read_optional<T: DeserializeOwned>(
+    root: &Path,
+    name: &str,
+    kind: RecordKind,
+) -> Result<Option<T>, OpenError> {
+    match read(root, name, kind) {
         Ok((_, payload)) => {
-            let damaged =
-                || OpenError::Damaged { path: root.join(RESTORED), reason: "invalid restore record" };
+            let damaged = || OpenError::Damaged { path: root.join(name), reason: "invalid restore record" };
             postcard::from_bytes(&payload).map(Some).map_err(|_| damaged())
         }
         Err(OpenError::Missing { .. }) => Ok(None),

@@ -1,12 +1,17 @@
 //! The file `STANDBY`, which marks the directory of a standby and has what that knows about its primary.
 
+use std::fs;
 use std::path::Path;
+use std::sync::atomic::Ordering;
 
 use super::{DataDir, LOG, OpenError, io_error, read, write};
+use crate::durable;
 use crate::record::RecordKind;
 use crate::watermark::Watermark;
 
 const STANDBY: &str = "STANDBY";
+/// The name of that file once the standby has become a member.
+const WAS_STANDBY: &str = "WAS_STANDBY";
 const STANDBY_RECORD: RecordKind = RecordKind { what: "standby marker", version: 1 };
 
 /// The contents of the file.
@@ -14,35 +19,51 @@ const STANDBY_RECORD: RecordKind = RecordKind { what: "standby marker", version:
 pub struct StandbyMarker {
     /// Whether the primary was found to lack committed entries that this log has.
     pub has_diverged: bool,
+    /// Whether it follows a successor of the cluster that it was started for.
+    pub follows_successor: bool,
     /// The Unix time in milliseconds before which the log has every acknowledged write of the primary.
     pub complete_as_of: Option<i64>,
 }
 
 impl DataDir {
-    /// Checks that the directory has this role. A new one gets it permanently.
+    /// Checks that the directory fits a node with or without `--standby-of`. A new one becomes a standby's with that flag. One
+    /// whose standby has become a member stays a member's, because its service still has the flag.
     ///
     /// # Errors
     /// [`OpenError::OtherRole`]: a standby is no member and has no vote, and a member's log can have uncommitted entries.
-    pub fn assume_role(&mut self, is_standby: bool) -> Result<(), OpenError> {
-        match (self.is_standby, is_standby) {
+    pub fn assume_role(&self, has_primary: bool) -> Result<(), OpenError> {
+        match (self.is_standby(), has_primary) {
             (false, true) if self.cluster_id().is_none() => {
-                self.store_standby_marker(StandbyMarker::default())?
+                self.store_standby_marker(StandbyMarker::default())?;
+                self.is_standby.store(true, Ordering::SeqCst);
+                Ok(())
             }
-            (found, wanted) if found == wanted => {}
-            (was_standby, _) => return Err(OpenError::OtherRole { path: self.root.clone(), was_standby }),
+            (false, true) if self.root.join(WAS_STANDBY).exists() => Ok(()),
+            (found, wanted) if found == wanted => Ok(()),
+            (was_standby, _) => Err(OpenError::OtherRole { path: self.root.clone(), was_standby }),
         }
-        self.is_standby = is_standby;
+    }
+
+    /// Durably makes this standby's directory a member's. Blocks.
+    pub fn become_member(&self) -> Result<(), OpenError> {
+        let marker = self.root.join(STANDBY);
+        let renamed =
+            fs::rename(&marker, self.root.join(WAS_STANDBY)).and_then(|()| durable::sync_dir(&self.root));
+        renamed
+            .map_err(|source| io_error("move", &marker, source))
+            .inspect_err(|error| self.note_failure(error))?;
+        self.is_standby.store(false, Ordering::SeqCst);
         Ok(())
     }
 
     /// Whether this is the directory of a standby.
-    pub const fn is_standby(&self) -> bool {
-        self.is_standby
+    pub fn is_standby(&self) -> bool {
+        self.is_standby.load(Ordering::SeqCst)
     }
 
     /// Returns the marker, or the default on a member.
     pub fn standby_marker(&self) -> Result<StandbyMarker, OpenError> {
-        if !self.is_standby {
+        if !self.is_standby() {
             return Ok(StandbyMarker::default());
         }
         StandbyMarker::read(&self.root)
@@ -84,12 +105,17 @@ impl StandbyMarker {
     fn read(root: &Path) -> Result<Self, OpenError> {
         let (_, payload) = read(root, STANDBY, STANDBY_RECORD)?;
         let time = payload.get(1..).and_then(|time| time.try_into().ok());
-        Ok(Self { has_diverged: payload.first() == Some(&1), complete_as_of: time.map(i64::from_le_bytes) })
+        let flags = payload.first().copied().unwrap_or(0);
+        Ok(Self {
+            has_diverged: flags & 1 != 0,
+            follows_successor: flags & 2 != 0,
+            complete_as_of: time.map(i64::from_le_bytes),
+        })
     }
 
     fn write(self, root: &Path) -> Result<(), OpenError> {
         let payload = |out: &mut Vec<u8>| {
-            out.push(u8::from(self.has_diverged));
+            out.push(u8::from(self.has_diverged) | u8::from(self.follows_successor) << 1);
             out.extend(self.complete_as_of.iter().flat_map(|time| time.to_le_bytes()));
         };
         write(root, STANDBY, &STANDBY_RECORD.seal(STANDBY.as_bytes(), payload))
@@ -98,4 +124,8 @@ impl StandbyMarker {
 
 pub(super) fn is_marked(names: &[String]) -> bool {
     names.iter().any(|name| name == STANDBY)
+}
+
+pub(super) fn is_or_was_marked(names: &[String]) -> bool {
+    names.iter().any(|name| name == STANDBY || name == WAS_STANDBY)
 }

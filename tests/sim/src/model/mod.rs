@@ -28,6 +28,8 @@ pub struct Model {
     pub revision: u64,
     /// The time at which the first node applied the retirement, until it ends.
     pub retired_at: Option<Duration>,
+    /// Whether there can be several clusters, each with a history of its own. Only their clients check those.
+    pub has_ended: bool,
     revision_times: BTreeMap<Duration, u64>,
     /// The revision at which each value was written or claim was made, by its unique ID.
     effects: BTreeMap<String, u64>,
@@ -48,8 +50,12 @@ pub fn observe(step: RaftStep<'_>) {
     let mut model = model();
     let host = os::with(|kernel| kernel.host());
     match step {
-        // It has a history of its own, which its clients check.
-        _ if host == os::SUCCESSOR => {}
+        RaftStep::Applied { proposal, result, .. } if model.has_ended && result.outcome.is_ok() => {
+            os::with(|kernel| kernel.trace(proposal.encode()));
+            count_command(&proposal.command);
+        }
+        // A promoted copy has a history of its own, which its clients check.
+        _ if model.has_ended || host == os::SUCCESSOR => {}
         RaftStep::Applied { index, proposal, result } if model.log.is_first_result(host, index, result) => {
             tracing::debug!(
                 "applied {index}: {:.400}",

@@ -9,6 +9,7 @@ mod incidents;
 mod liveness;
 mod members;
 mod promotion;
+mod regions;
 mod standby;
 
 use std::time::Duration;
@@ -66,7 +67,7 @@ async fn run_rounds(settings: Settings) {
         incidents::full_disk_of_new_leader(cluster).await;
         incidents::crash_during_recovery(cluster).await;
     }
-    let is_for_promotion = cluster.settings.focus == Some(Focus::Promotion);
+    let is_for_promotion = matches!(cluster.settings.focus, Some(Focus::Promotion | Focus::Regions));
     while os::now() < RUN_TIME && !is_for_promotion {
         recover(cluster).await;
         LOAD.set(pick(&[Load::Quiet, Load::Normal, Load::Normal, Load::Busy]));
@@ -103,8 +104,14 @@ async fn run_rounds(settings: Settings) {
     if cluster.settings.has(Feature::Encryption) {
         encryption::check_rotation_ends(cluster).await;
     }
-    if standby.is_some() && (is_for_promotion || random_bool(0.5)) {
-        promotion::run(cluster).await;
+    let Some(observer) = standby else { return };
+    match cluster.settings.focus.or_else(|| pick(&[None, Some(Focus::Promotion), Some(Focus::Regions)])) {
+        Some(Focus::Promotion) => promotion::run(cluster).await,
+        Some(Focus::Regions) => {
+            drop(observer);
+            regions::run(cluster).await;
+        }
+        _ => {}
     }
 }
 

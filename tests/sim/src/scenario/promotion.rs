@@ -167,6 +167,8 @@ async fn promote(standby: &Client, data_dir: &Path, primary: Primary) -> Result<
         name: None,
         etcd_namespace: NamespaceName::default_namespace(),
         encryption: RestoreEncryption::Plaintext,
+        old_keys: Default::default(),
+        drops_tokens: false,
         kind: if is_planned { RestoreKind::Switchover } else { RestoreKind::Recovery },
         quiet: if is_planned { QuietPeriod::Unspecified } else { QuietPeriod::Automatic },
     };

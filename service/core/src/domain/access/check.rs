@@ -128,6 +128,7 @@ impl<T: Tables> Check<'_, T> {
             | Command::DeleteNamespace { .. }
             | Command::SetEncryptionKey { .. }
             | Command::Operate(_)
+            | Command::Succession(_)
             | Command::Access(_) => self.need(&Need::Admin),
             // A repeated creation renews the session.
             Command::CreateSession { id, spec: _ } => self.session(id).and_then(|()| self.contents(id)),

@@ -174,6 +174,7 @@ impl<T: Tables> View<'_, T> {
             | Command::History(_)
             | Command::SetEncryptionKey { .. }
             | Command::Operate(_)
+            | Command::Succession(_)
             | Command::Access(_) => Ok(None),
         }
     }

@@ -1,7 +1,5 @@
 //! Applies the commands of etcd's API.
 
-use std::collections::BTreeMap;
-
 use crate::domain::entry::Entry;
 use crate::domain::{
     EndReason, EtcdCommand, Fault, Level, Outcome, Rejection, SessionSpec, Success, Table, Tables,
@@ -38,10 +36,10 @@ impl<T: Tables> Entry<'_, '_, T> {
         if self.session(id)?.is_some() {
             return Ok(Err(Rejection::SessionExists));
         }
-        if let Some(rejection) = self.check_new_session() {
+        let spec = SessionSpec::with_ttl(ttl_ms);
+        if let Some(rejection) = self.check_new_session(&spec) {
             return Ok(Err(rejection));
         }
-        let spec = SessionSpec { ttl_ms, name: String::new(), labels: BTreeMap::new(), lock_delay_ms: 0 };
         let create_revision = self.take_revision();
         let session = self.add_session(id, spec, create_revision, None);
         self.put_session(id, &session);

@@ -48,12 +48,7 @@ impl<T: Tables> Batch<'_, T> {
         for (id, ttl_ms) in leases {
             let id = SessionId::lease(*id);
             let mut entry = self.entry();
-            let spec = SessionSpec {
-                ttl_ms: *ttl_ms,
-                name: String::new(),
-                labels: BTreeMap::new(),
-                lock_delay_ms: 0,
-            };
+            let spec = SessionSpec::with_ttl(*ttl_ms);
             let session = entry.add_session(&id, spec, lineage.revision, None);
             entry.put_session(&id, &session);
         }

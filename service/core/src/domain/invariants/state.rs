@@ -288,6 +288,7 @@ impl DecodedState {
             Table::SecretPrefixes => drop(row.open::<Vec<String>>()?),
             Table::Encryption => row.open::<crate::domain::KeyFingerprint>().map(drop)?,
             Table::OperatingState => row.open::<crate::domain::OperatingState>().map(drop)?,
+            Table::Succession => row.open::<crate::domain::Succession>().map(drop)?,
             Table::Tree => drop(self.trees.insert(k.last_namespace()?, row.open()?)),
             Table::Znode => drop(self.znodes.insert(key.to_vec(), row.open()?)),
             Table::ZnodeChildren => drop(self.child_lists.insert(key.to_vec(), row.open()?)),

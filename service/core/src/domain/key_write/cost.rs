@@ -129,6 +129,7 @@ impl Command {
             (None, Self::EndSession { id }) => id.owns_only_keys(),
             (None, Self::Expire(expire)) => expire.sessions.iter().any(|session| session.id.owns_only_keys()),
             (None, Self::Tree(tree)) => tree.has_long_apply(),
+            (None, Self::Succession(_)) => self.begins_history(),
             (None, _) => false,
         }
     }

@@ -73,6 +73,7 @@ impl Command {
             | Self::Lock(_)
             | Self::SetEncryptionKey { .. }
             | Self::Operate(_)
+            | Self::Succession(_)
             | Self::Access(_) => None,
         }
     }

@@ -204,7 +204,9 @@ impl<T: Tables> Entry<'_, '_, T> {
     /// Returns a rejection if the owner may not have another claim.
     fn check_owner(&self, owner: &ClaimOwner) -> Result<Option<Rejection>, Fault> {
         match owner {
-            ClaimOwner::OwnSession { ttl_ms: _ } => Ok(self.check_new_session()),
+            ClaimOwner::OwnSession { ttl_ms } => {
+                Ok(self.check_new_session(&crate::domain::SessionSpec::with_ttl(*ttl_ms)))
+            }
             ClaimOwner::Session(id) => self.check_owned(id, 1),
         }
     }

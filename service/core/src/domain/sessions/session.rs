@@ -62,7 +62,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         if let Some(tombstone) = self.session_tombstone(id)? {
             return Ok(Err(Rejection::SessionExpired { reason: tombstone.reason }));
         }
-        if let Some(refusal) = self.check_new_session() {
+        if let Some(refusal) = self.check_new_session(spec) {
             return Ok(Err(refusal));
         }
         if let Some(refusal) = self.check_ids()? {
@@ -110,11 +110,13 @@ impl<T: Tables> Entry<'_, '_, T> {
         Ok(())
     }
 
-    /// Returns a rejection during the quiet period, or if the store has the maximum number of sessions.
-    pub(crate) fn check_new_session(&self) -> Option<Rejection> {
+    /// Returns a rejection during the quiet period, for a lease that is too long, or if the store has the maximum number of
+    /// sessions.
+    pub(crate) fn check_new_session(&self, spec: &SessionSpec) -> Option<Rejection> {
         let max = self.meta.settings.sessions_max;
         let is_full = max <= self.meta.counters.sessions;
-        self.check_quiet_period().or(is_full.then_some(Rejection::TooManySessions { max }))
+        let rejection = self.check_lease(spec).or_else(|| self.check_quiet_period());
+        rejection.or(is_full.then_some(Rejection::TooManySessions { max }))
     }
 
     /// Creates a session in this entry. The caller writes its row.

@@ -78,6 +78,7 @@ const fn lifecycle(table: Table) -> RowLifecycle {
         | Table::EventChunk
         | Table::Encryption
         | Table::OperatingState
+        | Table::Succession
         | Table::Compacted => RowLifecycle::Changes,
         Table::Holder
         | Table::Queue

@@ -125,11 +125,13 @@ pub enum Table {
     Encryption = 0x39,
     /// One row, unless the cluster is active: its retirement and its quiet period.
     OperatingState = 0x3a,
+    /// One row: the cluster's predecessors and successor.
+    Succession = 0x3b,
 }
 
 impl Table {
     /// All tables, in the order of their numbers.
-    pub const ALL: [Self; 58] = [
+    pub const ALL: [Self; 59] = [
         Self::Meta,
         Self::Namespace,
         Self::Session,
@@ -188,6 +190,7 @@ impl Table {
         Self::EventChunk,
         Self::Encryption,
         Self::OperatingState,
+        Self::Succession,
     ];
 
     /// The table's number on disk.

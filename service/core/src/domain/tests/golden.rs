@@ -200,6 +200,7 @@ const fn command_name(command: &Command) -> &'static str {
         | Command::History(_)
         | Command::SetEncryptionKey { .. }
         | Command::Operate(_)
+        | Command::Succession(_)
         | Command::Holding { .. }
         | Command::Annotated { .. } => LATER_LEVEL,
     }
@@ -405,6 +406,7 @@ const fn outcome_name(outcome: &Outcome) -> &'static str {
             | Rejection::CannotDowngrade
             | Rejection::Quiet { .. }
             | Rejection::Retired
+            | Rejection::Succession(_)
             | Rejection::TooManySecretPrefixes
             | Rejection::NotValidated => LATER_LEVEL,
         },

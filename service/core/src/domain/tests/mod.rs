@@ -29,6 +29,7 @@ mod retention;
 mod schemas;
 mod seeded_bugs;
 mod sessions;
+mod succession;
 mod suspension;
 mod threads;
 mod tombstones;

@@ -18,7 +18,13 @@ const FIRST: u64 = 5_000;
 
 fn lineage() -> Lineage {
     let member = NodeId::new(99).unwrap();
-    Lineage { cluster_id: "restored".to_owned(), history_id: 8, revision: rev(FIRST), member }
+    Lineage {
+        also_replaces: None,
+        cluster_id: "restored".to_owned(),
+        history_id: 8,
+        revision: rev(FIRST),
+        member,
+    }
 }
 
 /// Restores the store in place, and returns the number of batches.

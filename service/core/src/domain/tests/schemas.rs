@@ -140,7 +140,13 @@ fn a_restore_keeps_schemas_and_notes() {
     let written = store.apply(by("a", put("k", "1"))).revision;
     store.run(set_schema("k", Some("{}")));
     let member = super::leader().node;
-    let lineage = Lineage { cluster_id: "restored".to_owned(), history_id: 8, revision: rev(1_000), member };
+    let lineage = Lineage {
+        also_replaces: None,
+        cluster_id: "restored".to_owned(),
+        history_id: 8,
+        revision: rev(1_000),
+        member,
+    };
     let mut more = true;
     while more {
         let mut batch = store.machine.batch(&store.tables);

@@ -4,7 +4,10 @@
 
 use super::KEYS;
 use crate::ConfigKey;
-use crate::domain::{Cohort, NewRelease, ReleaseAction, ReleaseCommand, RolloutAction, RolloutStep};
+use crate::domain::{
+    Cohort, HandOver, NewRelease, ReleaseAction, ReleaseCommand, RolloutAction, RolloutStep,
+    SuccessionCommand, Successor, TakeOver,
+};
 use crate::domain::{
     Erase, HistoryCommand, KeyFingerprint, KeySpan, LockCommand, Maintenance, OperatingCommand, Retention,
     Trim,
@@ -87,6 +90,7 @@ generators! {
     Command::SetEncryptionKey { .. } => 1, |g| Command::SetEncryptionKey { fingerprint: KeyFingerprint(g.random.below(3).to_be_bytes()) };
     Command::Operate(_) => 1, Generator::operate;
     Command::Holding { .. } => 8, Generator::acquire_holding;
+    Command::Succession(_) => 2, Generator::succeed;
 }
 
 /// Like [`history`](super::history), with every command. The cluster passes through each level.
@@ -133,6 +137,7 @@ fn history(seed: u64, len: usize, tree_quarters: usize) -> Vec<(LeaderId, Propos
                     | Command::Tree(_)
                     | Command::Lock(_)
                     | Command::Operate(_)
+                    | Command::Succession(_)
             );
         applied.outcome.iter().for_each(|success| generator.tree.follow(success));
         let command = if is_followed { command.clone() } else { Command::Tick };
@@ -181,6 +186,21 @@ impl Generator {
         }
     }
 
+    fn succeed(&mut self) -> Command {
+        let node = crate::NodeId::new(90).expect("it is in range");
+        let cluster_id = format!("successor-{}", self.random.below(1_000));
+        // A handover rejects nearly everything until the takeover, so it is rare.
+        Command::Succession(match self.random.below(20) {
+            0 => {
+                let successor = Successor { cluster_id, node, api: None, is_waiting: true };
+                SuccessionCommand::HandOver(HandOver { successor, may_retire: true, revision: None })
+            }
+            1..14 => SuccessionCommand::TakeOver(TakeOver { cluster_id, node, key: None, forced: None }),
+            14..17 => SuccessionCommand::NoteStandby { node, api: None },
+            _ => SuccessionCommand::LimitLeases { ms: self.random.percent(20).then_some(10_000) },
+        })
+    }
+
     fn operate(&mut self) -> Command {
         // A retirement rejects nearly everything until its end, so it is rare.
         Command::Operate(match self.random.below(20) {
@@ -216,6 +236,7 @@ impl Generator {
                 | Command::Access(_)
                 | Command::SetEncryptionKey { .. }
                 | Command::Operate(_)
+                | Command::Succession(_)
                 | Command::History(HistoryCommand::Trim(_) | HistoryCommand::Convert { .. })
         );
         if !self.random.percent(if is_privileged { 10 } else { 70 }) {

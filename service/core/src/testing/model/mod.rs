@@ -349,6 +349,7 @@ impl Model {
             | Command::History(_)
             | Command::SetEncryptionKey { .. }
             | Command::Operate(_)
+            | Command::Succession(_)
             | Command::SetSchema(_) => {
                 panic!("the model has no access control, schemas or trims")
             }

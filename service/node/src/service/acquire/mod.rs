@@ -19,6 +19,7 @@ use holdfast_core::domain::{
     LockCommand, LockRef, LockSetState, Rejection, WaitRef,
 };
 use holdfast_core::{ClaimId, FencingToken, LockName, Revision, SessionId};
+use holdfast_runtime::serving::Work;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -366,7 +367,7 @@ impl Service {
             () = self.wait_for_leadership(|now| now.leading != leadership) => {
                 "the leader changed; the claim stays queued"
             }
-            () = self.drain.closing() => "node is shutting down; the claim stays queued",
+            _ = self.drain.refusal(Work::Request) => "node is shutting down; the claim stays queued",
         };
         // The claim is queued, so this must not be a rejection. A retry with the same claim id keeps its position.
         Err(ServiceError::unknown(detail, true))

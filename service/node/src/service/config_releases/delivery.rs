@@ -8,6 +8,7 @@ use holdfast_api::releases::ConsumerReport;
 use holdfast_core::access::Resource;
 use holdfast_core::domain::Level;
 use holdfast_core::{NamespaceName, Revision};
+use holdfast_runtime::serving::Work;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout};
@@ -137,7 +138,7 @@ impl Service {
                 tokio::select! {
                     _ = changes.changed() => {}
                     () = sleep_until(began + wait) => {}
-                    () = self.drain.closing() => {}
+                    _ = self.drain.refusal(Work::Request) => {}
                 }
             };
             caller.permit.while_waiting(waiting).await?;

@@ -136,6 +136,7 @@ operations! {
     22 => super::operating::Operate,
     23 => super::operating::CopyIndex,
     24 => super::key_owner::RegisterKey,
+    25 => super::succession::Succeed,
     31 => read::FollowerReadIndex,
     32 => namespaces::GetNamespace,
     33 => namespaces::ListNamespaces,

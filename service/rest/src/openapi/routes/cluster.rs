@@ -10,6 +10,9 @@ use holdfast_api::operating::{
     LogQuery, OperatingChange, OperatingRequest, OperatingView, RaiseRevisionRequest,
 };
 use holdfast_api::query::SnapshotQuery;
+use holdfast_api::succession::{
+    HandoverRequest, JoinRequest, SuccessionView, SuccessorView, SwitchoverRequest, SwitchoverView,
+};
 use holdfast_api::{ErrorCode, header};
 
 use super::{golden, sent};
@@ -41,6 +44,14 @@ const ENCRYPTION_EXAMPLE: (&str, &str) = (
         "keys": ["5d1f0c9a7be24e63", "c08e41b6d2397af5"], "needed_keys": ["5d1f0c9a7be24e63"], "plaintext": false}]}"#,
 );
 
+const SUCCESSION_EXAMPLE: (&str, &str) = (
+    "successor",
+    r#"{"cluster_id": "5b1d", "predecessors": [{"cluster_id": "7f3a", "kept_sessions": true}], "standby": false, "access": "open"}"#,
+);
+const SWITCHOVER_EXAMPLE: (&str, &str) = (
+    "planned",
+    r#"{"checks": ["lag: ok"], "predecessor": {"cluster_id": "7f3a", "kept_sessions": true}, "cluster_id": "5b1d", "quiet_ms": 0}"#,
+);
 const CLUSTER_ID_EXAMPLE: &str = "7f3a9c0e5b1d4e62a8c4f0b2d6e8a1c3";
 
 pub(super) fn routes() -> Vec<Route> {
@@ -166,16 +177,48 @@ pub(super) fn routes() -> Vec<Route> {
                  the key files once `complete` is true and `key` is the new key.",
             )
             .response::<EncryptionView>(200, "The keys of the cluster and its members.", &[ENCRYPTION_EXAMPLE]),
-        Route::post("/v1/cluster/state", "changeOperatingState", "Retire or resume the cluster, or end its quiet period")
+        Route::post("/v1/cluster/state", "changeOperatingState", "Retire or resume the cluster, end its quiet period, or limit its TTLs")
             .about(
                 "A retired cluster serves only stale reads, backups and its standbys; all else fails with `no-leader`. \
-                 Resume it only if no standby was promoted.",
+                 One that has a successor cannot be resumed.",
             )
             .administers()
             .takes::<OperatingRequest>(sent(&OperatingRequest::new(CLUSTER_ID_EXAMPLE.to_owned(), OperatingChange::EndQuietPeriod)))
             .asks_the_leader()
-            .errors(&[ErrorCode::NotCaughtUp])
+            .errors(&[ErrorCode::NotCaughtUp, ErrorCode::MembershipChanged, ErrorCode::OutOfRange])
             .response::<OperatingView>(200, "The state after the request.", &[("retired", r#"{"retired": true, "quiet_remaining_ms": 0}"#)]),
+        Route::get("/v1/cluster/succession", "getSuccession", "Get the cluster's predecessors and successor")
+            .about("The responding node reports its own state, and needs no leader.")
+            .administers().needs("backup")
+            .errors(&[ErrorCode::NotBootstrapped])
+            .response::<SuccessionView>(200, "The succession.", &[SUCCESSION_EXAMPLE]),
+        Route::post("/v1/cluster/succession", "handOver", "Name the cluster's only successor")
+            .about(
+                "Standbys and `holdfast standby promote` send it. The cluster is then retired for good. With `retire`, it \
+                 needs the role `admin`. A standby passes any other request on to its primary. Needs cluster level 6.",
+            )
+            .administers().needs("backup")
+            .takes::<HandoverRequest>(sent(&HandoverRequest::new(CLUSTER_ID_EXAMPLE.to_owned(), SuccessorView::new("5b1d".to_owned(), node))))
+            .asks_the_leader()
+            .errors(&[ErrorCode::NotCaughtUp, ErrorCode::MembershipChanged])
+            .response::<SuccessionView>(200, "The succession after the request.", &[SUCCESSION_EXAMPLE]),
+        Route::post("/v1/cluster/switchover", "switchOver", "Make this standby the successor of its primary")
+            .about(
+                "The standby runs its checks, has its primary hand over, and then leads a new cluster at the same address. \
+                 A failed check changes nothing. The request can be repeated after any failure, and after its success.",
+            )
+            .administers()
+            .takes::<SwitchoverRequest>(sent(&SwitchoverRequest::default()))
+            .asks_the_leader()
+            .errors(&[ErrorCode::NotCaughtUp, ErrorCode::MembershipChanged, ErrorCode::OutOfRange])
+            .response::<SwitchoverView>(200, "The node leads, or the checks of a dry run have passed.", &[SWITCHOVER_EXAMPLE]),
+        Route::post("/v1/cluster/join", "prepareToJoin", "Make this standby wait to be added as a member")
+            .about("It stops following and opens its peer port. It keeps its data, so `POST /v1/cluster/members` then copies nothing.")
+            .administers()
+            .takes::<JoinRequest>(sent(&JoinRequest::new(CLUSTER_ID_EXAMPLE.to_owned())))
+            .asks_the_leader()
+            .errors(&[ErrorCode::NotCaughtUp, ErrorCode::MembershipChanged])
+            .response::<SuccessionView>(200, "The node is no standby any more.", &[SUCCESSION_EXAMPLE]),
         Route::post("/v1/cluster/revision", "raiseRevision", "Raise the revision, and all later fencing tokens")
             .about(
                 "Use it before locks move here from a cluster with higher fencing tokens. It cannot be undone, and \

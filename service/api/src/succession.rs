@@ -1,0 +1,171 @@
+//! The replacement of one cluster by another: `/v1/cluster/succession`, `/v1/cluster/switchover` and `/v1/cluster/join`.
+
+use serde::{Deserialize, Serialize};
+
+use crate::cluster::NodeId;
+use crate::open_enum::open_enum;
+
+/// A cluster that was replaced.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
+#[non_exhaustive]
+pub struct PredecessorView {
+    /// Its id.
+    pub cluster_id: String,
+    /// Whether it was replaced by plan, so that its sessions went on and no write was lost.
+    pub kept_sessions: bool,
+}
+
+/// The cluster that replaces another.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
+#[non_exhaustive]
+pub struct SuccessorView {
+    /// Its id.
+    pub cluster_id: String,
+    /// Id of its first node.
+    pub node_id: NodeId,
+    /// API address of that node, as `host:port`. Absent if it was not known at the handover.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub api: Option<String>,
+    /// Whether that node is a standby that has yet to report its takeover.
+    pub waiting: bool,
+}
+
+impl SuccessorView {
+    /// Creates a successor that is not waiting, and has no address.
+    #[must_use]
+    pub const fn new(cluster_id: String, node_id: NodeId) -> Self {
+        Self { cluster_id, node_id, api: None, waiting: false }
+    }
+}
+
+/// A cluster with its predecessors and its successor, and what the responding node offers its clients.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
+#[non_exhaustive]
+pub struct SuccessionView {
+    /// Id of the cluster.
+    pub cluster_id: String,
+    /// The clusters that it has replaced, the newest first.
+    pub predecessors: Vec<PredecessorView>,
+    /// The cluster that replaces it. With one, it never serves again.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub successor: Option<SuccessorView>,
+    /// Whether the node is a standby of the cluster, and not a member.
+    pub standby: bool,
+    /// The node's `--access` mode.
+    pub access: String,
+    /// The namespace of the node's etcd API, if it has that.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub etcd_namespace: Option<String>,
+    /// The namespace of the node's ZooKeeper API, if it has that.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub zookeeper_namespace: Option<String>,
+}
+
+/// A request to name the successor of a cluster. Standbys and `holdfast standby promote` send it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct HandoverRequest {
+    /// Id of the old cluster. Any other one rejects the request.
+    pub cluster_id: String,
+    /// The successor.
+    pub successor: SuccessorView,
+    /// Whether to retire the cluster if it is active, which needs the role `admin`.
+    #[serde(default)]
+    pub retire: bool,
+    /// The revision that the cluster must have.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub revision: Option<u64>,
+    /// Only check the rights, the cluster level and the quorum.
+    #[serde(default)]
+    pub dry_run: bool,
+}
+
+impl HandoverRequest {
+    /// Creates the request for a cluster that is retired.
+    #[must_use]
+    pub const fn new(cluster_id: String, successor: SuccessorView) -> Self {
+        Self { cluster_id, successor, retire: false, revision: None, dry_run: false }
+    }
+}
+
+open_enum! {
+    /// A check before a switch that an administrator can override.
+    SwitchCheck {
+        /// The standby protects the data at least as well as the primary does.
+        Access = "access",
+        /// The standby has the primary's etcd and ZooKeeper APIs.
+        Apis = "apis",
+        /// Before a forced switch: the primary no longer serves.
+        Primary = "primary",
+    }
+}
+
+/// A request that a standby take over from its primary.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct SwitchoverRequest {
+    /// Take over without the primary. The latest writes can be lost, and all sessions end.
+    #[serde(default)]
+    pub force: bool,
+    /// Only run the checks.
+    #[serde(default)]
+    pub dry_run: bool,
+    /// Checks whose failure does not stop the switch.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub ignore: Vec<SwitchCheck>,
+    /// With `force`, the length of the quiet period. The default covers all leases that the standby knows of.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "schema", schema(maximum = 2_592_000_000_u64))]
+    pub quiet_ms: Option<u64>,
+    /// With `force`, a lower bound for new revisions and fencing tokens. The default comes from the clock.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "schema", schema(maximum = 8_000_000_000_000_000_u64))]
+    pub min_revision: Option<u64>,
+}
+
+/// The result of a switch.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
+#[non_exhaustive]
+pub struct SwitchoverView {
+    /// Human-readable results of the checks. Empty if the node had taken over before the request.
+    pub checks: Vec<String>,
+    /// The cluster that is replaced.
+    pub predecessor: PredecessorView,
+    /// Id of the new cluster. Absent after a dry run on a standby.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cluster_id: Option<String>,
+    /// With `force`, the last revision of the old cluster that the standby has.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_revision: Option<u64>,
+    /// With `force`, the time before which the standby has every acknowledged write, in RFC 3339. Absent if that is unknown.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub complete_as_of: Option<String>,
+    /// The time for which the new cluster grants no session or lock.
+    pub quiet_ms: u64,
+}
+
+/// A request that a standby stop following, and wait to be added as a member.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct JoinRequest {
+    /// Id of the cluster that will add it. The standby must be following that one.
+    pub cluster_id: String,
+}
+
+impl JoinRequest {
+    /// Creates a request from its fields.
+    #[must_use]
+    pub const fn new(cluster_id: String) -> Self {
+        Self { cluster_id }
+    }
+}

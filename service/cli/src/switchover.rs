@@ -1,0 +1,186 @@
+//! `holdfast standby switchover`: makes a running standby the successor of its primary, and further standbys its members.
+
+use std::time::Duration;
+
+use clap::Args;
+use clap::builder::{PossibleValuesParser, TypedValueParser as _};
+use holdfast_api::client::ClientError;
+use holdfast_api::duration;
+use holdfast_api::succession::{JoinRequest, SwitchCheck, SwitchoverRequest, SwitchoverView};
+use holdfast_api::terminal::printable;
+use holdfast_runtime::exit::{ExitReason, Fatal};
+use holdfast_types::limits::{QUIET_MS_MAX, RAISED_REVISION_MAX};
+
+use crate::membership::{ClusterClient, JoinGoal};
+use crate::output::{self, Format};
+use crate::target::ClientTarget;
+
+/// The timeout of one attempt. The checks, the handover and the takeover have timeouts that add up to less.
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(25);
+
+/// The arguments of `holdfast standby switchover`.
+#[derive(Debug, Args)]
+pub struct SwitchoverArgs {
+    /// API URL of the standby that takes over
+    #[arg(value_name = "URL")]
+    pub url: String,
+    /// API URLs of further standbys, which become its voters
+    #[arg(value_name = "MEMBER_URL")]
+    members: Vec<String>,
+    /// Run the checks, and change nothing
+    #[arg(long)]
+    dry_run: bool,
+    /// Take over without the primary. The latest writes can be lost, and all sessions end
+    #[arg(long)]
+    force: bool,
+    /// Go on although this check fails
+    #[arg(
+        long,
+        value_name = "CHECK",
+        value_delimiter = ',',
+        value_parser = PossibleValuesParser::new(SwitchCheck::NAMES).map(SwitchCheck::from)
+    )]
+    ignore: Vec<SwitchCheck>,
+    /// Time for which a forced successor grants no session or lock: a time such as 2m, or auto for
+    /// the longest TTL plus lock delay that the standby knows of [default: auto]
+    #[arg(long, value_name = "TIME", requires = "force", value_parser = quiet_period)]
+    quiet_period: Option<QuietMs>,
+    /// Lower bound for the revisions and fencing tokens of a forced successor, if the clock may be wrong
+    #[arg(long, value_name = "REV", requires = "force", value_parser = clap::value_parser!(u64).range(..=RAISED_REVISION_MAX))]
+    min_revision: Option<u64>,
+}
+
+/// The length of a quiet period in milliseconds, or `None` for an automatic one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct QuietMs(pub Option<u64>);
+
+/// Parses the value of `--quiet-period`.
+///
+/// # Errors
+/// The reason why it is invalid.
+pub fn quiet_period(text: &str) -> Result<QuietMs, String> {
+    if text == "auto" {
+        return Ok(QuietMs(None));
+    }
+    let period = duration::parse(text).map_err(|error| format!("expected auto or a time: {error}"))?;
+    let ms = u64::try_from(period.as_millis()).ok().filter(|ms| *ms <= QUIET_MS_MAX);
+    ms.map(|ms| QuietMs(Some(ms))).ok_or_else(|| "it must be at most 30 days".to_owned())
+}
+
+/// Runs the command. It can be repeated after any failure.
+///
+/// # Errors
+/// [`Fatal`] with the cause.
+pub async fn run(args: SwitchoverArgs, target: ClientTarget) -> Result<(), Fatal> {
+    let format = target.output;
+    let successor = ClusterClient::new(target.into_endpoints());
+    let mut request = SwitchoverRequest::default();
+    request.force = args.force;
+    request.dry_run = args.dry_run;
+    request.ignore = args.ignore;
+    request.quiet_ms = args.quiet_period.and_then(|period| period.0);
+    request.min_revision = args.min_revision;
+
+    let mut members = Vec::new();
+    for url in &args.members {
+        members.push(checked_member(&successor, url).await?);
+    }
+    let switched = successor.client().with_attempt_timeout(ATTEMPT_TIMEOUT).switch_over(&request).await;
+    let view = switched.map_err(|error| failed(&successor, &error))?.value;
+    output::result(format, &view, |view| output::bytes(describe(view, members.is_empty()).as_bytes()))?;
+    let Some(cluster_id) = view.cluster_id.filter(|_| !args.dry_run) else { return Ok(()) };
+    for member in members {
+        add(&successor, &member, &cluster_id, format).await?;
+    }
+    Ok(())
+}
+
+fn failed(standby: &ClusterClient, error: &ClientError) -> Fatal {
+    const WHAT: &str = "switch over";
+    match error {
+        _ if error.is_unsupported() => {
+            standby.refused(ExitReason::Conflict, WHAT, "the standby is older than 0.4.0", "upgrade it")
+        }
+        ClientError::Problem(problem) if problem.status() == 409 => {
+            let why = printable(&problem.detail).replace("; check `", "\n  check `");
+            standby.refused(ExitReason::Conflict, WHAT, &why, "mend the cause, and repeat the command")
+        }
+        ClientError::Problem(_)
+        | ClientError::Unreachable { .. }
+        | ClientError::OutcomeUnknown { .. }
+        | ClientError::Protocol { .. }
+        | ClientError::InvalidRequest(_) => standby.failed(WHAT, error),
+    }
+}
+
+/// Returns a client for a further standby, so that a wrong URL stops the command before the switch.
+async fn checked_member(successor: &ClusterClient, url: &str) -> Result<ClusterClient, Fatal> {
+    let member = successor.at_node(url)?;
+    let (own, theirs) = tokio::try_join!(successor.view(), member.view())?;
+    if own.node_id == theirs.node_id {
+        let why = "it is the standby that takes over; nothing was changed";
+        return Err(member.refused(ExitReason::Usage, &format!("add {url}"), why, "list each standby once"));
+    }
+    Ok(member)
+}
+
+async fn add(
+    successor: &ClusterClient,
+    member: &ClusterClient,
+    cluster_id: &str,
+    format: Format,
+) -> Result<(), Fatal> {
+    let node = member.view().await?;
+    // An empty node needs no preparation.
+    if node.cluster_id.is_some() {
+        let request = JoinRequest::new(cluster_id.to_owned());
+        let prepared = member.client().with_attempt_timeout(ATTEMPT_TIMEOUT).prepare_to_join(&request).await;
+        prepared.map_err(|error| {
+            member.failed(&format!("add {}, although the switch is done", node.name), &error)
+        })?;
+    }
+    // A standby that had to load the state again is a new node.
+    let node = member.view().await?.this_node;
+    successor.join(member, &node, JoinGoal::Voter, |_| ()).await?;
+    if format == Format::Table {
+        output::line(&format!("member    {} ({}) is a voter", printable(&node.name), node.id))?;
+    }
+    Ok(())
+}
+
+fn describe(view: &SwitchoverView, is_alone: bool) -> String {
+    let old = &view.predecessor.cluster_id;
+    let mut lines = Vec::from_iter(view.checks.iter().map(|check| format!("check     {check}")));
+    match &view.cluster_id {
+        Some(id) if view.checks.is_empty() => {
+            lines.push(format!("cluster   {id} had replaced {old} already"))
+        }
+        Some(id) => lines.push(format!("cluster   {id} has replaced {old}")),
+        None => lines.push(format!("ready     to replace cluster {old}; nothing was changed")),
+    }
+    if view.predecessor.kept_sessions {
+        lines.push("loses     nothing: sessions, locks and watches go on".to_owned());
+    } else if let Some(revision) = view.last_revision {
+        let lost = match &view.complete_as_of {
+            Some(time) => format!("at most the writes that were acknowledged after {time}"),
+            None => "all later writes; the standby had never caught up, or was repaired since".to_owned(),
+        };
+        lines.push(format!("loses     all sessions, and {lost}"));
+        lines.push(format!(
+            "          list them on the old cluster: holdfast config diff --stale --prefix '' {revision}"
+        ));
+    }
+    if view.quiet_ms > 0 {
+        lines.push(format!("quiet     no session or lock is granted for {}", duration::brief(view.quiet_ms)));
+    }
+    if view.cluster_id.is_some() && !view.checks.is_empty() {
+        if is_alone {
+            lines.push("next      add voters: holdfast cluster add --wait NODE_API_URL".to_owned());
+        }
+        lines.push(
+            "next      restart the old members with --standby-of and this cluster's URLs, or stop them"
+                .to_owned(),
+        );
+    }
+    lines.iter().map(|line| printable(line) + "\n").collect()
+}

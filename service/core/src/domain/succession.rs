@@ -1,0 +1,279 @@
+//! Succession: the clusters that this one has replaced, and the one that replaces it.
+//!
+//! ```text
+//!   the primary's log:    … ─ HandOver                 it is retired for good, and names its only successor
+//!   the successor's log:  … ─ HandOver ─ TakeOver ─ …  the same state goes on under another cluster id
+//! ```
+//!
+//! A forced takeover has no handover before it. It ends all sessions, as a restore does, and the handover follows as soon as
+//! the old cluster can be reached.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use crate::domain::entry::Entry;
+use crate::domain::restore::RestoreProgress;
+use crate::domain::tables::record;
+use crate::domain::{
+    Fault, KeyFingerprint, Level, Lineage, OperatingState, Outcome, Rejection, RestoreKind, SessionSpec,
+    Success, Table, Tables, View,
+};
+use crate::limits::{PREDECESSORS_MAX, STANDBYS_MAX};
+use crate::{LogTime, NodeId, Revision};
+
+/// The row of [`Table::Succession`]. The default has none.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Succession {
+    /// The clusters that this one has replaced, the newest first. The first is the one whose state it has.
+    pub predecessors: Vec<Predecessor>,
+    /// The cluster that replaces this one. Invariant: this one is then retired.
+    pub successor: Option<Successor>,
+    /// The standbys that have followed the log, the most recently seen first. Each may have been promoted since.
+    pub standbys: Vec<KnownStandby>,
+    /// The limit of a new session's TTL plus lock delay.
+    pub lease_ms_max: Option<u64>,
+}
+
+/// A cluster that was replaced.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Predecessor {
+    pub cluster_id: String,
+    /// Whether its successor has kept its sessions, and so has all of its writes.
+    pub kept_sessions: bool,
+}
+
+/// A standby that has followed the log.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KnownStandby {
+    pub node: NodeId,
+    /// Its API address. Other standbys send their tokens there, so only an administrator can name one.
+    pub api: Option<String>,
+    /// A recent time at which it followed.
+    pub seen: LogTime,
+}
+
+/// A cluster that replaces another.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Successor {
+    pub cluster_id: String,
+    /// Its first node.
+    pub node: NodeId,
+    /// The API address of that node, if that is known before it starts.
+    pub api: Option<String>,
+    /// Whether that node is a standby that still needs this cluster's log, and takes over when it has applied the handover.
+    pub is_waiting: bool,
+}
+
+/// A step of a succession. Add variants only at the end.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum SuccessionCommand {
+    HandOver(HandOver),
+    TakeOver(TakeOver),
+    /// Records that a standby follows the log.
+    NoteStandby {
+        node: NodeId,
+        api: Option<String>,
+    },
+    /// Sets or removes the limit of new leases.
+    LimitLeases {
+        ms: Option<u64>,
+    },
+}
+
+/// Retires the cluster for good, and names its successor. It succeeds for only one node.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HandOver {
+    pub successor: Successor,
+    /// Whether it may retire an active cluster, which needs an administrator.
+    pub may_retire: bool,
+    /// The revision that the cluster must have, if the successor is a copy that follows no log.
+    pub revision: Option<Revision>,
+}
+
+/// Continues the state as another cluster. A standby appends it to its own log, and with it a membership of its own.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TakeOver {
+    pub cluster_id: String,
+    /// The standby.
+    pub node: NodeId,
+    /// The key that encrypts its files.
+    pub key: Option<KeyFingerprint>,
+    /// Present unless the cluster has handed over to that standby.
+    pub forced: Option<NewHistory>,
+}
+
+/// The start of a successor that may lack writes and sessions of its predecessor.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NewHistory {
+    pub history_id: u64,
+    /// Its first revision, above all that the predecessor can have issued.
+    pub revision: Revision,
+    /// The length of its quiet period.
+    pub quiet_ms: u64,
+}
+
+/// The reason why a step of a succession, or a lease, was rejected. Add variants only at the end.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+pub enum SuccessionRejection {
+    #[error("this cluster has handed over to cluster {0}, and never serves again")]
+    HasSuccessor(String),
+    #[error("this cluster is not retired, or has changed since it was copied")]
+    NotRetired,
+    #[error("this cluster has not handed over to that node")]
+    NoHandover,
+    #[error("the TTL plus the lock delay must be at most {0} ms in this cluster")]
+    LeaseTooLong(u64),
+}
+
+impl Succession {
+    /// Returns whether the sessions of that cluster have gone on into this one.
+    #[must_use]
+    pub fn continues(&self, cluster_id: &str) -> bool {
+        let mut kept = self.predecessors.iter().take_while(|predecessor| predecessor.kept_sessions);
+        kept.any(|predecessor| predecessor.cluster_id == cluster_id)
+    }
+
+    /// Returns the successor, if this node is to take over as that.
+    #[must_use]
+    pub fn planned_for(&self, node: NodeId) -> Option<&Successor> {
+        self.successor.as_ref().filter(|successor| successor.is_waiting && successor.node == node)
+    }
+
+    fn add_standby(&mut self, standby: KnownStandby) {
+        self.standbys
+            .retain(|other| other.node != standby.node && (other.api.is_none() || other.api != standby.api));
+        self.standbys.insert(0, standby);
+        self.standbys.truncate(STANDBYS_MAX);
+    }
+
+    fn add_predecessor(&mut self, predecessor: Predecessor) {
+        self.predecessors.retain(|other| other.cluster_id != predecessor.cluster_id);
+        self.predecessors.insert(0, predecessor);
+        self.predecessors.truncate(PREDECESSORS_MAX);
+    }
+}
+
+impl<T: Tables> View<'_, T> {
+    /// Returns the cluster's predecessors and successor.
+    pub fn succession(&self) -> Result<Succession, Fault> {
+        Ok(record::read(self.tables(), Table::Succession, &[])?.unwrap_or_default())
+    }
+}
+
+impl<T: Tables> Entry<'_, '_, T> {
+    pub(crate) fn succeed(&mut self, command: &SuccessionCommand) -> Result<Outcome, Fault> {
+        match command {
+            SuccessionCommand::HandOver(handover) => return self.hand_over(handover),
+            SuccessionCommand::TakeOver(takeover) => return self.take_over(takeover),
+            SuccessionCommand::NoteStandby { node, api } => {
+                let standby = KnownStandby { node: *node, api: api.clone(), seen: self.meta.time };
+                self.change_succession(|succession| succession.add_standby(standby))?;
+            }
+            SuccessionCommand::LimitLeases { ms } => {
+                self.change_succession(|succession| succession.lease_ms_max = *ms)?;
+            }
+        }
+        Ok(Ok(Success::Done))
+    }
+
+    fn hand_over(
+        &mut self,
+        HandOver { successor, may_retire, revision }: &HandOver,
+    ) -> Result<Outcome, Fault> {
+        if self.succession.successor.as_ref().is_some_and(|named| named.node == successor.node) {
+            // A standby that repeats its request has chosen another cluster id, and the first one stays. One that has taken over
+            // reports what it has become.
+            if !successor.is_waiting {
+                self.change_succession(|succession| succession.successor = Some(successor.clone()))?;
+            }
+            return Ok(Ok(Success::Done));
+        }
+        if let Some(rejection) = self.check_no_successor() {
+            return Ok(Err(rejection));
+        }
+        let has_changed = revision.is_some_and(|revision| revision != self.meta.revision);
+        if has_changed || !(*may_retire || self.operating.is_retired) {
+            return Ok(Err(Rejection::Succession(SuccessionRejection::NotRetired)));
+        }
+        self.set_operating_state(OperatingState { is_retired: true, ..*self.operating })?;
+        self.change_succession(|succession| succession.successor = Some(successor.clone()))?;
+        Ok(Ok(Success::Done))
+    }
+
+    fn take_over(&mut self, TakeOver { cluster_id, node, key, forced }: &TakeOver) -> Result<Outcome, Fault> {
+        if let Some(NewHistory { history_id, revision, quiet_ms }) = *forced {
+            let lineage = Lineage {
+                cluster_id: cluster_id.clone(),
+                history_id,
+                revision: revision.max(self.meta.revision.next()),
+                member: *node,
+                also_replaces: None,
+            };
+            let mut progress = RestoreProgress::default();
+            while self.restore_step(RestoreKind::Recovery, &lineage, &mut progress)? {
+                // No watch continues across the takeover.
+                self.events.clear();
+            }
+            self.events.clear();
+            let quiet_until = self.meta.time.after_ms(quiet_ms);
+            self.set_operating_state(OperatingState { is_retired: false, quiet_until })?;
+        } else if self.succession.planned_for(*node).is_some() {
+            self.rename_cluster(cluster_id, true, None)?;
+            self.set_operating_state(OperatingState { is_retired: false, ..*self.operating })?;
+        } else {
+            return Ok(Err(Rejection::Succession(SuccessionRejection::NoHandover)));
+        }
+        self.change_succession(|succession| succession.standbys.retain(|standby| standby.node != *node))?;
+        self.set_encryption_key(*key)?;
+        Ok(Ok(Success::Done))
+    }
+
+    /// Gives the store the id of a successor, and records the clusters that it replaces: the store's own, a successor that
+    /// was named before, and `other`. A store below the level of that record only changes its id.
+    pub(crate) fn rename_cluster(
+        &mut self,
+        cluster_id: &str,
+        kept_sessions: bool,
+        other: Option<&str>,
+    ) -> Result<(), Fault> {
+        let former = self.meta.cluster_id.replace(cluster_id.to_owned());
+        let Some(former) = former.filter(|former| former != cluster_id) else { return Ok(()) };
+        if self.meta.level < Level::SUCCESSION {
+            return Ok(());
+        }
+        self.change_succession(|succession| {
+            let named = succession.successor.take().map(|named| named.cluster_id);
+            for given_up in named.into_iter().chain(other.map(str::to_owned)).filter(|id| id != cluster_id) {
+                succession.add_predecessor(Predecessor { cluster_id: given_up, kept_sessions: false });
+            }
+            succession.add_predecessor(Predecessor { cluster_id: former, kept_sessions });
+        })
+    }
+
+    /// Forgets the standbys, which follow another log than that of a restored store.
+    pub(crate) fn forget_standbys(&mut self) -> Result<(), Fault> {
+        if self.succession.standbys.is_empty() {
+            return Ok(());
+        }
+        self.change_succession(|succession| succession.standbys.clear())
+    }
+
+    /// Returns a rejection if the cluster has a successor.
+    pub(crate) fn check_no_successor(&self) -> Option<Rejection> {
+        let successor = self.succession.successor.as_ref()?;
+        Some(Rejection::Succession(SuccessionRejection::HasSuccessor(successor.cluster_id.clone())))
+    }
+
+    /// Returns a rejection if a new session could outlast the quiet period of a successor.
+    pub(crate) fn check_lease(&self, spec: &SessionSpec) -> Option<Rejection> {
+        let max = self.succession.lease_ms_max.filter(|max| *max < spec.exclusion_ms())?;
+        Some(Rejection::Succession(SuccessionRejection::LeaseTooLong(max)))
+    }
+
+    fn change_succession(&mut self, change: impl FnOnce(&mut Succession)) -> Result<(), Fault> {
+        change(Arc::make_mut(self.succession));
+        let row = Some(Succession::clone(self.succession)).filter(|row| *row != Succession::default());
+        self.set_row(Table::Succession, Vec::new(), row)
+    }
+}

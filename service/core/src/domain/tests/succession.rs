@@ -1,0 +1,147 @@
+//! Handovers, takeovers, and the limit of leases.
+
+use super::golden_level_4::assert_pinned;
+use super::restore::restore_as;
+use super::{CheckedStore, create, create_delayed, grants, id, put, queue, release, rev, try_lock, try_own};
+use crate::NodeId;
+use crate::domain::{
+    Command, HandOver, NewHistory, OperatingCommand, Rejection, RestoreKind, SessionSpec, SessionState,
+    SuccessionCommand, SuccessionRejection, Successor, TakeOver,
+};
+use crate::limits::{EXPIRE_SESSIONS_MAX, KEY_TTL_SESSION_NAME};
+
+const RETIRE: Command = Command::Operate(OperatingCommand::Retire);
+const RESUME: Command = Command::Operate(OperatingCommand::Resume);
+const FORCED: Option<NewHistory> =
+    Some(NewHistory { history_id: 9, revision: crate::Revision::new(90_000), quiet_ms: 5_000 });
+
+fn node(id: u64) -> NodeId {
+    NodeId::new(id).unwrap()
+}
+
+fn handover(cluster_id: &str, to: u64) -> HandOver {
+    let successor =
+        Successor { cluster_id: cluster_id.to_owned(), node: node(to), api: None, is_waiting: true };
+    HandOver { successor, may_retire: true, revision: None }
+}
+
+fn send(handover: HandOver) -> Command {
+    Command::Succession(SuccessionCommand::HandOver(handover))
+}
+
+fn take_over(cluster_id: &str, by: u64, forced: Option<NewHistory>) -> Command {
+    let takeover = TakeOver { cluster_id: cluster_id.to_owned(), node: node(by), key: None, forced };
+    Command::Succession(SuccessionCommand::TakeOver(takeover))
+}
+
+const fn limit(ms: Option<u64>) -> Command {
+    Command::Succession(SuccessionCommand::LimitLeases { ms })
+}
+
+fn cluster_id(store: &CheckedStore) -> String {
+    store.view().meta().unwrap().cluster_id.unwrap()
+}
+
+fn predecessors(store: &CheckedStore) -> Vec<(String, bool)> {
+    let all = store.view().succession().unwrap().predecessors.into_iter();
+    all.map(|old| (old.cluster_id, old.kept_sessions)).collect()
+}
+
+#[test]
+fn the_commands_and_their_row_are_as_pinned() {
+    let note = Command::Succession(SuccessionCommand::NoteStandby {
+        node: node(7),
+        api: Some("us:7700".to_owned()),
+    });
+    let commands = [
+        note,
+        limit(Some(60_000)),
+        create("a"),
+        send(handover("us", 7)),
+        take_over("us", 7, None),
+        take_over("eu", 8, FORCED),
+    ];
+    assert_pinned(CheckedStore::founded(), commands.into_iter(), include_str!("succession_level_6.txt"));
+}
+
+#[test]
+fn a_handover_succeeds_for_one_node_and_cannot_be_undone() {
+    let mut store = CheckedStore::founded();
+    store.apply_all([send(handover("us", 7)), send(handover("again", 7))]);
+
+    let has_successor = Rejection::Succession(SuccessionRejection::HasSuccessor("us".to_owned()));
+    assert_eq!(store.refusal(send(handover("other", 8))), has_successor);
+    assert_eq!(store.refusal(RESUME), has_successor);
+    assert_eq!(store.refusal(put("k", "v")), Rejection::Retired);
+    assert_eq!(
+        store.refusal(take_over("other", 8, None)),
+        Rejection::Succession(SuccessionRejection::NoHandover)
+    );
+}
+
+#[test]
+fn a_copy_becomes_the_successor_only_of_the_retired_state_that_it_has() {
+    let mut store = CheckedStore::founded();
+    let copied_at =
+        |revision| send(HandOver { may_retire: false, revision: Some(revision), ..handover("us", 7) });
+    let before = store.tick().revision;
+    let not_retired = Rejection::Succession(SuccessionRejection::NotRetired);
+    assert_eq!(store.refusal(copied_at(before)), not_retired);
+
+    store.apply_all([RETIRE, RESUME, put("k", "v"), RETIRE]);
+    assert_eq!(store.refusal(copied_at(before)), not_retired);
+    store.outcome(copied_at(before.next())).unwrap();
+}
+
+#[test]
+fn a_planned_takeover_keeps_holders_and_waiters() {
+    let mut store = CheckedStore::founded();
+    let old = cluster_id(&store);
+    store.apply_all([create("a"), create("b"), try_lock("lock", "x", "a"), queue("lock", "y", "b")]);
+    store.apply_all([send(handover("us", 7)), take_over("us", 7, None)]);
+
+    assert_eq!((cluster_id(&store), predecessors(&store)), ("us".to_owned(), vec![(old.clone(), true)]));
+    assert!(store.view().succession().unwrap().continues(&old));
+    assert_eq!(grants(&store.apply(release("lock", "x"))).len(), 1);
+}
+
+#[test]
+fn a_forced_takeover_ends_all_sessions_in_one_entry_and_gives_up_the_named_successor() {
+    let mut store = CheckedStore::founded();
+    let old = cluster_id(&store);
+    store.apply_all((0..=EXPIRE_SESSIONS_MAX).map(|number| create(&format!("s{number}"))));
+    store.apply_all([try_lock("lock", "x", "s0"), queue("lock", "y", "s1"), send(handover("lost", 7))]);
+
+    let applied = store.apply(take_over("us", 8, FORCED));
+    assert_eq!((applied.revision, applied.events), (rev(90_000), Vec::new()));
+    assert_eq!(store.view().meta().unwrap().counters.sessions, 0);
+    assert!(matches!(store.view().session(&id("s1")), Ok(Some(SessionState::Ended { .. }))));
+    assert_eq!(store.refusal(try_own("lock", "z")), Rejection::Quiet { remaining_ms: 5_000 });
+    assert_eq!(predecessors(&store), [(old.clone(), false), ("lost".to_owned(), false)]);
+    assert!(!store.view().succession().unwrap().continues(&old));
+}
+
+#[test]
+fn a_restore_records_its_predecessor_only_at_the_level_of_that_record() {
+    for has_level in [false, true] {
+        let mut store = CheckedStore::founded();
+        store.apply_all(has_level.then_some(limit(None)));
+        let expected = Vec::from_iter(has_level.then(|| (cluster_id(&store), false)));
+        restore_as(&mut store, RestoreKind::Backup);
+        assert_eq!(predecessors(&store), expected);
+    }
+}
+
+#[test]
+fn the_limit_of_leases_counts_the_lock_delay_but_not_a_key_that_only_expires() {
+    let mut store = CheckedStore::founded();
+    let Command::CreateSession { spec, .. } = create("a") else { unreachable!() };
+    store.apply_all([limit(Some(spec.ttl_ms)), create("a")]);
+    let too_long = Rejection::Succession(SuccessionRejection::LeaseTooLong(spec.ttl_ms));
+    assert_eq!(store.refusal(create_delayed("b", 1)), too_long);
+
+    let of_key = SessionSpec { name: KEY_TTL_SESSION_NAME.to_owned(), ..SessionSpec::with_ttl(3_600_000) };
+    store.outcome(Command::CreateSession { id: id("key"), spec: of_key }).unwrap();
+    assert_eq!(store.view().longest_session().unwrap().unwrap().0, id("a"));
+    store.apply_all([limit(None), create_delayed("b", 1)]);
+}

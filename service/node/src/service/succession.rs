@@ -1,0 +1,230 @@
+//! The succession of a cluster, as its members and its clients see it: the handover, and the checks of a client's requests.
+
+use std::sync::Arc;
+
+use holdfast_api::operating::OperatingView;
+use holdfast_api::succession::{HandoverRequest, PredecessorView, SuccessionView, SuccessorView};
+use holdfast_core::access::{Need, Requester};
+use holdfast_core::domain::{
+    Command, HandOver, Level, Predecessor, Rejection, SuccessionCommand, SuccessionRejection, Successor,
+};
+use holdfast_core::{NodeId, Revision};
+use holdfast_raft::ClusterLineage;
+use serde::{Deserialize, Serialize};
+
+use crate::auth::{Authenticated, Identity};
+use crate::service::cluster::checked_cluster_id;
+use crate::service::forward::{Lane, Operation};
+use crate::service::request::AccessRequest;
+use crate::service::route::Effect;
+use crate::service::status::api_id;
+use crate::service::{
+    AsJson, BackupReader, Caller, ClusterAdmin, ClusterRefusal, Result, Revised, Service, ServiceError,
+};
+
+/// The longest API address: a DNS name and a port.
+const ADDRESS_BYTES_MAX: usize = 260;
+
+pub(crate) fn view_of_predecessor(predecessor: &Predecessor) -> PredecessorView {
+    let mut view = PredecessorView::default();
+    view.cluster_id.clone_from(&predecessor.cluster_id);
+    view.kept_sessions = predecessor.kept_sessions;
+    view
+}
+
+pub(crate) fn successor_view(successor: &Successor) -> SuccessorView {
+    let mut view = SuccessorView::new(successor.cluster_id.clone(), api_id(successor.node));
+    view.api.clone_from(&successor.api);
+    view.waiting = successor.is_waiting;
+    view
+}
+
+pub(super) fn is_address(api: &str) -> bool {
+    api.len() <= ADDRESS_BYTES_MAX && api.chars().all(|c| c.is_ascii_alphanumeric() || "-_.:[]".contains(c))
+}
+
+fn checked_successor(view: &SuccessorView) -> Result<Successor> {
+    let invalid = |why: &str| {
+        ServiceError::Cluster(ClusterRefusal::InvalidSuccessor, format!("{why}; nothing was changed"))
+    };
+    if view.api.as_deref().is_some_and(|api| !is_address(api)) {
+        return Err(invalid("the successor's API address must be host:port"));
+    }
+    Ok(Successor {
+        cluster_id: checked_cluster_id(view.cluster_id.clone())?,
+        node: NodeId::new(view.node_id.0).map_err(|error| invalid(&error.to_string()))?,
+        api: view.api.clone(),
+        is_waiting: view.waiting,
+    })
+}
+
+impl Service {
+    /// Returns the cluster of this node's state, with its predecessors and its successor.
+    pub fn lineage(&self) -> Arc<ClusterLineage> {
+        self.raft.lineage()
+    }
+
+    /// Returns the same for the API. The caller must have been authorized to read the status, or to take a backup.
+    pub fn succession_view(&self) -> SuccessionView {
+        let succession = Arc::clone(&self.lineage().succession);
+        let mut view = SuccessionView::default();
+        view.cluster_id = self.cluster_id().unwrap_or_default();
+        view.predecessors = succession.predecessors.iter().map(view_of_predecessor).collect();
+        view.successor = succession.successor.as_ref().map(successor_view);
+        view.standby = self.raft.is_standby();
+        view.access = self.config.access_mode.as_str().to_owned();
+        view.etcd_namespace = self.config.etcd.as_ref().map(|etcd| etcd.namespace.to_string());
+        view.zookeeper_namespace =
+            self.config.zookeeper.as_ref().map(|zookeeper| zookeeper.namespace.to_string());
+        view
+    }
+
+    /// Returns whether this node's cluster has a successor that no longer needs it, so that the node should get no requests.
+    pub fn is_replaced(&self) -> bool {
+        !self.raft.is_standby()
+            && self.lineage().succession.successor.as_ref().is_some_and(|it| !it.is_waiting)
+    }
+
+    /// Checks that the cluster of this node's state has no successor. A client that lists both then goes on to that.
+    pub(super) fn check_no_successor(&self) -> Result<()> {
+        if self.lineage().succession.successor.is_some() { Err(Rejection::Retired.into()) } else { Ok(()) }
+    }
+
+    /// Checks that the sessions of the cluster that has granted a guard's lock are those of this one. Another cluster can have
+    /// given the same token to someone else.
+    pub async fn check_guard_cluster(&self, caller: &Caller, granted_by: &str) -> Result<()> {
+        let is_valid = || {
+            self.cluster_id().as_deref() == Some(granted_by)
+                || self.lineage().succession.continues(granted_by)
+        };
+        if is_valid() {
+            return Ok(());
+        }
+        // A cluster that does not serve may be the guard's predecessor, and a node that lags may not know its own.
+        self.reach(self.confirmed_revision(caller).await?).await?;
+        if is_valid() { Ok(()) } else { Err(Rejection::StaleToken { held: None }.into()) }
+    }
+}
+
+impl BackupReader<'_> {
+    /// Returns whether the caller may name an address to which standbys then send their tokens. Those can be an administrator's.
+    pub(super) fn may_name_addresses(self) -> bool {
+        let Authenticated { identity, requester, .. } = &self.caller.authenticated;
+        self.service.check_privilege(identity, requester, Need::Admin).is_ok()
+    }
+
+    /// Returns the succession as this node knows it.
+    pub fn succession(self) -> Result<Revised<SuccessionView>> {
+        self.service.check_has_state()?;
+        Ok(self.service.revised(self.service.succession_view()))
+    }
+
+    /// Names the cluster's successor. A standby passes that on to its primary, which must be retired.
+    pub async fn hand_over(self, request: &HandoverRequest) -> Result<Revised<SuccessionView>> {
+        let Self { service, caller } = self;
+        let mut successor = checked_successor(&request.successor)?;
+        successor.api.take_if(|_| !self.may_name_addresses());
+        let handover =
+            HandOver { successor, may_retire: request.retire, revision: request.revision.map(Revision::new) };
+        let operation = Succeed {
+            identity: caller.authenticated.identity.clone(),
+            cluster_id: request.cluster_id.clone(),
+            command: SuccessionCommand::HandOver(handover),
+            is_dry_run: request.dry_run,
+        };
+        let action = if request.dry_run { "check-handover" } else { "hand-over" };
+        let resource = format!("clusters/{}", request.successor.cluster_id);
+        let access = AccessRequest::Privileged { need: operation.need(), action, resource };
+        let audited = service.authorize(caller, access).await?;
+        if service.raft.is_standby() && !request.retire {
+            return audited.finish(Box::pin(service.relay_handover(request)).await);
+        }
+        let done = service.on_leader(caller, &operation).await;
+        audited.finish(done.map(|Revised { value: AsJson(value), revision }| Revised { value, revision }))
+    }
+}
+
+impl ClusterAdmin<'_> {
+    /// Sets or removes the limit of a new session's TTL plus lock delay, if this is the cluster with that id.
+    pub async fn limit_leases(self, cluster_id: &str, ms: Option<u64>) -> Result<Revised<OperatingView>> {
+        let operation = Succeed {
+            identity: self.identity(),
+            cluster_id: cluster_id.to_owned(),
+            command: SuccessionCommand::LimitLeases { ms },
+            is_dry_run: false,
+        };
+        let revision = self.on_leader("limit-ttl", "cluster".to_owned(), operation).await?.revision;
+        let mut value = self.service.operating_view();
+        value.max_ttl_ms = ms;
+        Ok(Revised { value, revision })
+    }
+}
+
+/// Proposes a handover or a limit of leases.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Succeed {
+    identity: Identity,
+    cluster_id: String,
+    command: SuccessionCommand,
+    is_dry_run: bool,
+}
+
+impl Succeed {
+    /// Once an administrator has retired a cluster, whoever may copy it may also name that copy as its successor.
+    const fn need(&self) -> Need {
+        if matches!(self.command, SuccessionCommand::HandOver(HandOver { may_retire: false, .. })) {
+            Need::Backup
+        } else {
+            Need::Admin
+        }
+    }
+
+    /// Checks that a handover has its level and a quorum, and that no other node is the successor.
+    async fn rehearse(&self, leader: &Service, successor: &Successor) -> Result<()> {
+        leader
+            .raft
+            .require_level(self.level())
+            .await
+            .map_err(|why| ServiceError::of_proposal(why.into(), false))?;
+        leader.raft.confirm_even_if_retired().await?;
+        match leader.lineage().succession.successor.as_ref().filter(|named| named.node != successor.node) {
+            Some(named) => {
+                Err(Rejection::Succession(SuccessionRejection::HasSuccessor(named.cluster_id.clone())).into())
+            }
+            None => Ok(()),
+        }
+    }
+}
+
+impl Operation for Succeed {
+    type Output = Revised<AsJson<SuccessionView>>;
+
+    fn effect(&self) -> Effect {
+        // A repeated limit could undo the change of another administrator.
+        if matches!(self.command, SuccessionCommand::HandOver(_)) { Effect::Idempotent } else { Effect::Once }
+    }
+
+    fn lane(&self) -> Lane {
+        Lane::Admin
+    }
+
+    fn level(&self) -> Level {
+        Level::SUCCESSION
+    }
+
+    async fn execute(&self, leader: &Service, requester: &Requester) -> Result<Self::Output> {
+        leader.check_privilege(&self.identity, requester, self.need())?;
+        leader.check_cluster_id(&self.cluster_id)?;
+        if let (SuccessionCommand::HandOver(handover), true) = (&self.command, self.is_dry_run) {
+            self.rehearse(leader, &handover.successor).await?;
+        } else {
+            let applied = Box::pin(leader.raft.operate(Command::Succession(self.command.clone()))).await;
+            applied
+                .map_err(|error| ServiceError::of_proposal(error, self.effect() != Effect::Once))?
+                .outcome?;
+            tracing::warn!(command = ?self.command, "the succession of this cluster has changed");
+            leader.raft.announce_commit();
+        }
+        Ok(leader.revised(AsJson(leader.succession_view())))
+    }
+}

@@ -1,0 +1,148 @@
+//! The checks before a switch. All of them run while the primary still serves, and one response names every failure.
+
+use holdfast_api::client::ClientError;
+use holdfast_api::succession::{SuccessionView, SwitchCheck};
+use holdfast_api::terminal::printable;
+use holdfast_core::domain::Level;
+use holdfast_runtime::tls::AccessMode;
+
+use super::Problem;
+use crate::config::StandbyConfig;
+use crate::ports::MemberListeners;
+use crate::service::{Service, ServiceError};
+
+/// The results so far.
+pub(crate) struct Checks<'a> {
+    ignored: &'a [SwitchCheck],
+    passed: Vec<String>,
+    failed: Vec<String>,
+}
+
+impl<'a> Checks<'a> {
+    /// Checks that this standby can be a member.
+    pub(crate) fn of_own_node(service: &Service, config: &StandbyConfig, ignored: &'a [SwitchCheck]) -> Self {
+        let mut checks = Self { ignored, passed: Vec::new(), failed: Vec::new() };
+        let differs = service
+            .raft
+            .is_withdrawn()
+            .then_some("its state differs from the primary's, and must be loaded again");
+        checks.add("state", differs.map(str::to_owned));
+
+        let is_encrypted = service.raft.read(|view| view.encryption_key()) != Ok(None);
+        let lacks_key = is_encrypted && !service.data.keys().has_file() && !config.allows_plaintext;
+        let why = "the primary is encrypted at rest; give this standby an --encryption-key-file, or --standby-plaintext";
+        checks.add("keys", lacks_key.then(|| why.to_owned()));
+
+        checks.add("space", service.data.space().is_low.then(|| Problem::disk_full().detail));
+        let why =
+            "a switch needs cluster level 6, which the --max-cluster-level of this standby does not allow";
+        checks.add("level", (service.config.level_max < Level::SUCCESSION).then(|| why.to_owned()));
+
+        let taken = MemberListeners::bind(&service.config).err();
+        checks.add("ports", taken.map(|error| format!("{error} (--{})", error.field)));
+
+        let is_exposed = service.config.access_mode == AccessMode::Open && config.is_secure();
+        let why = "the primary requires TLS, and this standby runs with --access open";
+        checks.add_overridable(SwitchCheck::Access, is_exposed.then(|| why.to_owned()));
+        checks
+    }
+
+    /// Adds whether the standby has just caught up with its primary.
+    pub(crate) fn follows(&mut self, caught_up: Result<(), ServiceError>) {
+        let describe = |error| {
+            if let ServiceError::NoLeader(why) = error {
+                return format!("{why}; if the primary is lost, use --force");
+            }
+            "the primary has a successor; only if that one is lost, use --force".to_owned()
+        };
+        self.add("lag", caught_up.err().map(describe));
+    }
+
+    /// Adds the primary's response to a dry run of the handover.
+    pub(crate) fn primary_would_hand_over(
+        &mut self,
+        service: &Service,
+        response: Result<SuccessionView, ClientError>,
+    ) {
+        let primary = match response {
+            Ok(primary) => primary,
+            Err(error) => return self.add("handover", Some(describe_refusal(&error))),
+        };
+        self.add("handover", None);
+        let own = service.succession_view();
+        if primary.access == AccessMode::Enforced.as_str() && own.access != primary.access {
+            let why =
+                format!("the primary runs with --access enforced, and this standby with {}", own.access);
+            self.add_overridable(SwitchCheck::Access, Some(why));
+        }
+        let apis = [
+            ("etcd", primary.etcd_namespace, own.etcd_namespace),
+            ("zookeeper", primary.zookeeper_namespace, own.zookeeper_namespace),
+        ];
+        let lacking = apis.into_iter().filter_map(|(api, theirs, ours)| {
+            let namespace = printable(&theirs.filter(|theirs| Some(theirs) != ours.as_ref())?);
+            Some(format!("--{api}-listen with --{api}-namespace {namespace}"))
+        });
+        let lacking = Vec::from_iter(lacking).join(" and ");
+        let why = format!("clients of the primary would lose their API; restart this standby with {lacking}");
+        self.add_overridable(SwitchCheck::Apis, (!lacking.is_empty()).then_some(why));
+    }
+
+    /// Adds whether the primary, or a successor of it, still serves at these endpoints.
+    pub(crate) fn none_serves(&mut self, serving: Vec<String>) {
+        let why = format!(
+            "a cluster still serves at {}; switch without --force, or stop it first",
+            serving.join(", ")
+        );
+        self.add_overridable(SwitchCheck::Primary, (!serving.is_empty()).then_some(why));
+    }
+
+    /// Adds whether this standby can share snapshots with the members of the cluster that it follows.
+    pub(crate) fn has_key_of_cluster(&mut self, service: &Service) {
+        let of_cluster = service.raft.read(|view| view.encryption_key()).ok().flatten();
+        if of_cluster != service.data.keys().first() {
+            let why = "members share their files, so this standby needs the same --encryption-key-file as they have";
+            self.add("keys", Some(why.to_owned()));
+        }
+    }
+
+    /// Returns the names of the checks, or else all failures.
+    pub(crate) fn finish(self) -> Result<Vec<String>, String> {
+        if self.failed.is_empty() { Ok(self.passed) } else { Err(self.failed.join("; ")) }
+    }
+
+    fn add(&mut self, name: &str, failure: Option<String>) {
+        match failure {
+            Some(why) => self.failed.push(format!("check `{name}` failed: {why}")),
+            None => self.passed.push(format!("{name}: ok")),
+        }
+    }
+
+    fn add_overridable(&mut self, check: SwitchCheck, failure: Option<String>) {
+        let name = check.as_str();
+        match failure {
+            Some(why) if self.ignored.contains(&check) => {
+                self.passed.push(format!("{name}: ignored, although {why}"))
+            }
+            failure => self.add(name, failure.map(|why| format!("{why} (`--ignore {name}` overrides this)"))),
+        }
+    }
+}
+
+fn describe_refusal(error: &ClientError) -> String {
+    match error {
+        _ if error.is_unsupported() => {
+            "the primary is older than 0.4.0; upgrade it, or use `holdfast standby promote`".to_owned()
+        }
+        ClientError::Problem(problem) if matches!(problem.status(), 401 | 403) => {
+            "the token in --standby-token-file may not retire the primary; give it the role admin, or run \
+             `holdfast cluster retire` first"
+                .to_owned()
+        }
+        ClientError::Problem(problem) => printable(problem.detail.trim_end_matches("; nothing was changed")),
+        ClientError::Unreachable { .. }
+        | ClientError::OutcomeUnknown { .. }
+        | ClientError::Protocol { .. }
+        | ClientError::InvalidRequest(_) => Problem::of_request(error).detail,
+    }
+}

@@ -1,0 +1,102 @@
+//! The addresses of a standby's primary, and the calls to it besides the polls.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use holdfast_api::client::{BuildError, Client, ClientError};
+use holdfast_api::query::ReadQuery;
+use holdfast_core::NamespaceName;
+
+use super::start_over::ask;
+use crate::config::StandbyConfig;
+use crate::service::Service;
+
+/// The timeout of a handover. It allows for an election.
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(5);
+/// The time in which a cluster that serves must show that.
+pub(super) const ASK_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The pause between two searches for a promoted standby.
+const SEARCH_PERIOD: Duration = Duration::from_secs(1);
+
+impl StandbyConfig {
+    /// Returns whether the primary is reached with TLS.
+    pub(crate) fn is_secure(&self) -> bool {
+        self.endpoints.iter().any(|url| url.starts_with("https://"))
+    }
+
+    /// Returns the URL for an API address in the primary's state.
+    pub(super) fn url_of(&self, api: &str) -> String {
+        format!("{}://{api}", if self.is_secure() { "https" } else { "http" })
+    }
+
+    /// Returns a client for one endpoint. Its connection is new, so that a load balancer can choose another member.
+    pub(super) fn client_at(&self, endpoint: &str, timeout: Duration) -> Result<Client, BuildError> {
+        self.client.clone().endpoints([endpoint]).deadline(timeout).build()
+    }
+}
+
+/// Returns the endpoints at which the cluster that this standby should follow may be: its primary's successor, another
+/// standby that was promoted, the members of a successor that it follows already, and the configured ones.
+pub(super) fn endpoints(service: &Service, config: &StandbyConfig) -> Vec<String> {
+    let lineage = service.lineage();
+    let successor =
+        lineage.succession.successor.as_ref().filter(|successor| successor.node != service.node_id);
+    let mut learned = Vec::from_iter(successor.and_then(|successor| successor.api.clone()));
+    learned.extend(service.following.progress.borrow().promoted_standby.clone());
+    if service.following.progress.borrow().follows_successor {
+        learned.extend(service.raft.followed_members().into_values().map(|member| member.api));
+    }
+    let mut endpoints = Vec::new();
+    for endpoint in learned.iter().map(|api| config.url_of(api)).chain(config.endpoints.iter().cloned()) {
+        if !endpoints.contains(&endpoint) {
+            endpoints.push(endpoint);
+        }
+    }
+    endpoints
+}
+
+/// Returns a client for the primary, which begins with the member that this standby follows.
+pub(crate) fn primary_client(service: &Service, config: &StandbyConfig) -> Result<Client, BuildError> {
+    let followed = service.following.progress.borrow().endpoint.clone();
+    let mut endpoints = endpoints(service, config);
+    endpoints.sort_by_key(|endpoint| Some(endpoint) != followed.as_ref());
+    config.client.clone().endpoints(endpoints).deadline(HANDOVER_TIMEOUT).build()
+}
+
+/// Returns the endpoints of the primary and of the other standbys at which a cluster has a quorum and is not retired.
+pub(crate) async fn serving_endpoints(service: &Service, config: &StandbyConfig) -> Vec<String> {
+    let serves = async |endpoint: String| {
+        let client = config.client_at(&endpoint, ASK_TIMEOUT).ok()?;
+        match client.get_namespace(NamespaceName::default_namespace().as_str(), &ReadQuery::default()).await {
+            Ok(_) => Some(endpoint),
+            // A node confirms a denial with a quorum too.
+            Err(ClientError::Problem(problem)) if problem.status() < 500 => Some(endpoint),
+            Err(_) => None,
+        }
+    };
+    let standbys = service.raft.standby_addresses().into_iter().map(|api| config.url_of(&api));
+    let known: BTreeSet<_> = endpoints(service, config).into_iter().chain(standbys).collect();
+    join_all(known.into_iter().map(serves)).await.into_iter().flatten().collect()
+}
+
+/// While this standby cannot follow its primary, asks the other standbys whether one of them has replaced that by force.
+pub(crate) async fn find_promoted_standby(service: Arc<Service>) {
+    let Some(config) = &service.config.standby else { return };
+    while service.raft.is_standby() {
+        tokio::time::sleep(SEARCH_PERIOD).await;
+        let is_following = service.following.progress.borrow().problem.is_none();
+        let Some(own) = service.cluster_id().filter(|_| !is_following) else { continue };
+        let has_replaced = async |api: String| {
+            let client = config.client_at(&config.url_of(&api), SEARCH_PERIOD).ok()?;
+            ask(&client, &own).await.map(|_| api)
+        };
+        let found = join_all(service.raft.standby_addresses().into_iter().map(has_replaced)).await;
+        service
+            .following
+            .progress
+            .send_modify(|progress| progress.promoted_standby = found.into_iter().flatten().next());
+    }
+}

@@ -1,0 +1,90 @@
+//! Makes a node of a replaced cluster a standby of the successor, in the same data directory.
+//!
+//! The two logs have gone separate ways, so the node moves its data aside, and loads the successor's state as a new node. If the
+//! successor has all of its writes, it does that by itself, and deletes the old data after the load. Otherwise only a member does it,
+//! at a start with `--standby-of`, and the old data stays.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::select_ok;
+use holdfast_api::client::Client;
+use holdfast_storage::data_dir::DataDir;
+
+use super::primary::ASK_TIMEOUT;
+use crate::config::{NodeConfig, StandbyConfig};
+use crate::service::Service;
+
+/// The interval at which a member of a retired cluster asks for its successor.
+const ASK_PERIOD: Duration = Duration::from_secs(1);
+
+/// The relation of the cluster at an endpoint to one that it has replaced.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Replacement {
+    /// It has all writes of that cluster.
+    Complete,
+    /// It may lack some.
+    Lossy,
+}
+
+/// Asks whether the cluster at an endpoint has replaced the one with this id.
+pub(super) async fn ask(client: &Client, cluster_id: &str) -> Option<Replacement> {
+    let view = client.succession().await.ok().filter(|answer| !answer.value.standby)?.value;
+    let at = view.predecessors.iter().position(|old| old.cluster_id == cluster_id)?;
+    let is_complete = view.predecessors[..=at].iter().all(|old| old.kept_sessions);
+    Some(if is_complete { Replacement::Complete } else { Replacement::Lossy })
+}
+
+async fn ask_all(config: &StandbyConfig, cluster_id: &str) -> Option<Replacement> {
+    let ask_at = async |endpoint: &String| {
+        let client = config.client_at(endpoint, ASK_TIMEOUT).map_err(drop)?;
+        ask(&client, cluster_id).await.ok_or(())
+    };
+    let asked = select_ok(config.endpoints.iter().map(|endpoint| Box::pin(ask_at(endpoint)))).await;
+    asked.ok().map(|(replacement, _)| replacement)
+}
+
+/// If the cluster at `--standby-of` has replaced that of a starting member, returns whether the member's data must be kept.
+pub(crate) async fn is_replaced_member(config: &NodeConfig, data: &DataDir) -> Option<bool> {
+    let cluster_id = data.cluster_id().filter(|_| !data.is_standby())?;
+    let replacement = ask_all(config.standby.as_ref()?, &cluster_id).await?;
+    Some(replacement == Replacement::Lossy)
+}
+
+/// Runs on a member until its cluster has handed over to the one at `--standby-of`.
+pub(crate) async fn follow_successor(service: Arc<Service>) {
+    let Some((config, cluster_id)) = service.config.standby.as_ref().zip(service.cluster_id()) else {
+        return;
+    };
+    loop {
+        if service.is_replaced() && ask_all(config, &cluster_id).await == Some(Replacement::Complete) {
+            return start_over(&service).await;
+        }
+        tokio::time::sleep(ASK_PERIOD).await;
+    }
+}
+
+/// Makes this node start again as a new standby. Its source must have all of its writes.
+pub(super) async fn start_over(service: &Service) {
+    let data = Arc::clone(&service.data);
+    match tokio::task::spawn_blocking(move || data.start_over(false)).await {
+        Ok(Ok(path)) => {
+            log_start_over(&path, false);
+            service.following.starts_over.cancel();
+        }
+        Ok(Err(error)) => {
+            tracing::error!(%error, "cannot make this node a standby of its successor; restart it")
+        }
+        Err(_) => {}
+    }
+}
+
+pub(crate) fn log_start_over(path: &Path, is_kept: bool) {
+    let path = path.display();
+    if is_kept {
+        tracing::warn!(%path, "this node's cluster was replaced without its last writes; keeping its data, and starting as a standby");
+    } else {
+        tracing::info!(%path, "this node's cluster has handed over; starting as a standby of its successor");
+    }
+}

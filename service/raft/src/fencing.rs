@@ -1,0 +1,100 @@
+//! Gives a successor the chance to retire this cluster before it serves again after an outage.
+//!
+//! A standby may have been promoted by force meanwhile. It then tries to retire its old primary several times a second, so a leader
+//! that waits briefly hears from it, if the network allows. So the old primary needs no credential for the standby, and no route to it.
+
+use std::time::Duration;
+
+use holdfast_core::NodeId;
+use holdfast_core::domain::{KnownStandby, Level};
+use holdfast_core::limits::STANDBYS_MAX;
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use crate::Handle;
+
+/// The time for which a leader waits.
+const WINDOW: Duration = Duration::from_secs(2);
+/// A standby counts for this long after it was last seen, in replicated milliseconds. It may be cut off, and still be promoted.
+const STANDBY_COUNTS_MS: u64 = 7 * 24 * 3_600_000;
+/// The interval at which the time of a standby that follows is recorded again.
+const STANDBY_NOTE_PERIOD_MS: u64 = 3_600_000;
+
+/// The times that tell whether this node's cluster has just had an outage.
+#[derive(Debug, Default)]
+pub(crate) struct FencingWindow(Mutex<Times>);
+
+#[derive(Debug, Default)]
+struct Times {
+    /// Without further news of a leader, an outage begins at this time.
+    in_service_until: Option<Instant>,
+    /// The end of the wait after the last outage.
+    window_end: Option<Instant>,
+}
+
+impl Handle {
+    /// Records that the cluster has a leader with a quorum. A pause of `outage_min` between two calls is an outage.
+    pub fn note_service(&self, outage_min: Duration) {
+        let now = Instant::now();
+        let has_standbys = self.has_standbys();
+        let mut times = self.inner.fencing.0.lock();
+        if has_standbys && times.in_service_until.is_none_or(|until| until < now) {
+            times.window_end = Some(now + WINDOW);
+        }
+        times.in_service_until = Some(now + outage_min);
+    }
+
+    /// Records that this standby has just asked its primary, so that its takeover does not count as the end of an outage.
+    pub fn note_takeover(&self) {
+        let times = Times { in_service_until: Some(Instant::now() + WINDOW), window_end: None };
+        *self.inner.fencing.0.lock() = times;
+    }
+
+    /// Returns whether this leader must still wait for a successor's call.
+    pub(crate) fn may_be_replaced(&self) -> bool {
+        if !self.has_standbys() {
+            return false;
+        }
+        let now = Instant::now();
+        let times = self.inner.fencing.0.lock();
+        times.in_service_until.is_none_or(|until| until < now)
+            || times.window_end.is_some_and(|end| now < end)
+    }
+
+    fn has_standbys(&self) -> bool {
+        self.lineage()
+            .succession
+            .standbys
+            .first()
+            .is_some_and(|newest| self.is_recent(newest, STANDBY_COUNTS_MS))
+    }
+
+    /// Returns the API addresses of the other standbys, as far as this node's state has them.
+    pub fn standby_addresses(&self) -> Vec<String> {
+        let own = self.status().node;
+        let lineage = self.lineage();
+        let others = lineage
+            .succession
+            .standbys
+            .iter()
+            .filter(|it| it.node != own && self.is_recent(it, STANDBY_COUNTS_MS));
+        others.filter_map(|standby| standby.api.clone()).collect()
+    }
+
+    /// Returns whether the cluster should record that this standby follows it.
+    pub fn is_standby_note_due(&self, node: NodeId, api: Option<&str>) -> bool {
+        let standbys = &self.lineage().succession.standbys;
+        let is_current = |known: &KnownStandby| self.is_recent(known, STANDBY_NOTE_PERIOD_MS);
+        // Standbys that share an address, or are too many, would otherwise displace each other at every poll.
+        let is_covered =
+            |known: &KnownStandby| known.api.as_deref() == api && (api.is_some() || known.node == node);
+        self.cluster_level() >= Level::SUCCESSION
+            && !self.is_retired()
+            && !standbys.iter().any(|known| is_current(known) && is_covered(known))
+            && !standbys.get(STANDBYS_MAX - 1).is_some_and(is_current)
+    }
+
+    fn is_recent(&self, standby: &KnownStandby, age_ms_max: u64) -> bool {
+        self.applied().time.ms_since(standby.seen) <= age_ms_max
+    }
+}
