@@ -14,6 +14,9 @@ pub struct PredecessorView {
     pub cluster_id: String,
     /// Whether it was replaced by plan, so that its sessions went on and no write was lost.
     pub kept_sessions: bool,
+    /// Whether a copy of it was restored, which does not retire it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub restored: bool,
 }
 
 /// The cluster that replaces another.
@@ -102,6 +105,10 @@ open_enum! {
         Apis = "apis",
         /// Before a forced switch: the primary no longer serves.
         Primary = "primary",
+        /// Before a forced switch: no other standby has more of the primary's writes.
+        Newest = "newest",
+        /// Before a forced switch: the standby's token may retire the primary when that returns.
+        Rights = "rights",
     }
 }
 
@@ -160,12 +167,15 @@ pub struct SwitchoverView {
 pub struct JoinRequest {
     /// Id of the cluster that will add it. The standby must be following that one.
     pub cluster_id: String,
+    /// The API address of a member, as `host:port`, in case the standby does not know one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub api: Option<String>,
 }
 
 impl JoinRequest {
     /// Creates a request from its fields.
     #[must_use]
     pub const fn new(cluster_id: String) -> Self {
-        Self { cluster_id }
+        Self { cluster_id, api: None }
     }
 }

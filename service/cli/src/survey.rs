@@ -13,13 +13,17 @@ use crate::membership::ClusterClient;
 /// The time that a node has to respond.
 const DEADLINE: Duration = Duration::from_secs(2);
 
-/// Returns those of these API addresses at which a node of a cluster runs. It sends no credential, and a node that demands one
-/// counts as running.
+/// Returns those of these API addresses at which a node of a cluster runs, or of one that has taken over from it. It sends no
+/// credential, and a node that demands one counts as running.
 pub async fn running_members<'a>(addresses: &'a [String], cluster_id: &str) -> Vec<&'a str> {
     let is_running = async |address: &str| {
         let Ok(client) = Client::new([address]) else { return false };
-        match client.with_deadline(DEADLINE).cluster().await {
-            Ok(view) => view.value.cluster_id.as_deref() == Some(cluster_id),
+        let client = client.with_deadline(DEADLINE);
+        match client.cluster().await {
+            Ok(view) if view.value.cluster_id.as_deref() == Some(cluster_id) => true,
+            Ok(_) => client.cluster_health().await.is_ok_and(|health| {
+                health.value.predecessors.iter().any(|old| old.cluster_id == cluster_id && !old.restored)
+            }),
             Err(ClientError::Problem(problem)) => matches!(problem.status(), 401 | 403),
             Err(_) => false,
         }

@@ -6,7 +6,7 @@ use clap::Args;
 use clap::builder::{PossibleValuesParser, TypedValueParser as _};
 use holdfast_api::client::ClientError;
 use holdfast_api::duration;
-use holdfast_api::succession::{JoinRequest, SwitchCheck, SwitchoverRequest, SwitchoverView};
+use holdfast_api::succession::{JoinRequest, SuccessionView, SwitchCheck, SwitchoverRequest, SwitchoverView};
 use holdfast_api::terminal::printable;
 use holdfast_runtime::exit::{ExitReason, Fatal};
 use holdfast_types::limits::{QUIET_MS_MAX, RAISED_REVISION_MAX};
@@ -83,11 +83,16 @@ pub async fn run(args: SwitchoverArgs, target: ClientTarget) -> Result<(), Fatal
 
     let mut members = Vec::new();
     for url in &args.members {
-        members.push(checked_member(&successor, url).await?);
+        members.push(checked_member(&successor, url, &request).await?);
     }
     let switched = successor.client().with_attempt_timeout(ATTEMPT_TIMEOUT).switch_over(&request).await;
     let view = switched.map_err(|error| failed(&successor, &error))?.value;
     output::result(format, &view, |view| output::bytes(describe(view, members.is_empty()).as_bytes()))?;
+    if view.checks.is_empty() && (request.quiet_ms.is_some() || request.min_revision.is_some()) {
+        output::warning(
+            "an earlier command has made the switch, so --quiet-period and --min-revision had no effect now",
+        );
+    }
     let Some(cluster_id) = view.cluster_id.filter(|_| !args.dry_run) else { return Ok(()) };
     for member in members {
         add(&successor, &member, &cluster_id, format).await?;
@@ -113,15 +118,91 @@ fn failed(standby: &ClusterClient, error: &ClientError) -> Fatal {
     }
 }
 
-/// Returns a client for a further standby, so that a wrong URL stops the command before the switch.
-async fn checked_member(successor: &ClusterClient, url: &str) -> Result<ClusterClient, Fatal> {
+/// Returns a client for a further standby. The switch cannot be undone, so a node that could not join stops the command before it.
+async fn checked_member(
+    successor: &ClusterClient,
+    url: &str,
+    request: &SwitchoverRequest,
+) -> Result<ClusterClient, Fatal> {
     let member = successor.at_node(url)?;
+    let what = format!("add {url}");
+    let refused = |exit, why: &str, advice| {
+        Err(member.refused(exit, &what, &format!("{why}; nothing was changed"), advice))
+    };
     let (own, theirs) = tokio::try_join!(successor.view(), member.view())?;
     if own.node_id == theirs.node_id {
-        let why = "it is the standby that takes over; nothing was changed";
-        return Err(member.refused(ExitReason::Usage, &format!("add {url}"), why, "list each standby once"));
+        return refused(ExitReason::Usage, "it is the standby that takes over", "list each standby once");
+    }
+    if let Some(former) =
+        own.members.iter().find(|it| it.id != theirs.node_id && it.peer == theirs.this_node.peer)
+    {
+        let why = format!("it has the address of member {}, whose data it lacks", printable(&former.name));
+        return refused(
+            ExitReason::Conflict,
+            &why,
+            "remove that member with `holdfast cluster remove`, and repeat the command",
+        );
+    }
+    let health =
+        member.status_client().cluster_health().await.map_err(|error| member.failed(&what, &error))?;
+    let is_standby = health.value.standby.is_some();
+    let Some(their_cluster) = theirs.cluster_id else {
+        return if is_standby {
+            refused(ExitReason::Conflict, "it has not loaded the state yet", "wait for that")
+        } else {
+            Ok(member)
+        };
+    };
+    let their_lineage = match member.client().succession().await {
+        Err(error) if error.is_unsupported() => {
+            return refused(ExitReason::Conflict, "it is older than 0.4.0", "upgrade it");
+        }
+        answer => answer.map_err(|error| member.failed(&what, &error))?.value,
+    };
+    let lineage = successor.client().succession().await.map_err(|error| failed(successor, &error))?.value;
+    let has_replaced_it = lineage.predecessors.iter().any(|old| old.cluster_id == their_cluster);
+    let belongs = if their_cluster == lineage.cluster_id {
+        is_standby || !lineage.standby
+    } else {
+        is_standby && has_replaced_it
+    };
+    if !belongs {
+        let why = format!(
+            "it is a {} of cluster {}",
+            if is_standby { "standby" } else { "member" },
+            printable(&their_cluster)
+        );
+        return refused(
+            ExitReason::Conflict,
+            &why,
+            "list only standbys of the same primary, and empty nodes",
+        );
+    }
+    if let Some(check) =
+        differing_setting(&lineage, &their_lineage).find(|check| !request.ignore.contains(check))
+    {
+        let why =
+            format!("it differs from the first standby in the settings of the check `{}`", check.as_str());
+        return refused(
+            ExitReason::Conflict,
+            &why,
+            "give all the same --access, --etcd-* and --zookeeper-* flags",
+        );
+    }
+    let may_lose = request.force && lineage.standby && !request.ignore.contains(&SwitchCheck::Newest);
+    if may_lose && own.revision < theirs.revision {
+        let advice = "list it first, so that it takes over; `--ignore newest` gives those writes up";
+        return refused(ExitReason::Conflict, "it has writes that the first standby lacks", advice);
     }
     Ok(member)
+}
+
+/// Returns the checks for which one node's result does not hold for the other.
+fn differing_setting(one: &SuccessionView, other: &SuccessionView) -> impl Iterator<Item = SwitchCheck> {
+    let has_other_apis =
+        one.etcd_namespace != other.etcd_namespace || one.zookeeper_namespace != other.zookeeper_namespace;
+    let access = (one.access != other.access).then_some(SwitchCheck::Access);
+    access.into_iter().chain(has_other_apis.then_some(SwitchCheck::Apis))
 }
 
 async fn add(
@@ -133,7 +214,8 @@ async fn add(
     let node = member.view().await?;
     // An empty node needs no preparation.
     if node.cluster_id.is_some() {
-        let request = JoinRequest::new(cluster_id.to_owned());
+        let mut request = JoinRequest::new(cluster_id.to_owned());
+        request.api = Some(successor.view().await?.this_node.api);
         let prepared = member.client().with_attempt_timeout(ATTEMPT_TIMEOUT).prepare_to_join(&request).await;
         prepared.map_err(|error| {
             member.failed(&format!("add {}, although the switch is done", node.name), &error)
@@ -167,7 +249,7 @@ fn describe(view: &SwitchoverView, is_alone: bool) -> String {
         };
         lines.push(format!("loses     all sessions, and {lost}"));
         lines.push(format!(
-            "          list them on the old cluster: holdfast config diff --stale --prefix '' {revision}"
+            "          list them on the old cluster, for each namespace: holdfast config diff --stale --prefix '' {revision}"
         ));
     }
     if view.quiet_ms > 0 {

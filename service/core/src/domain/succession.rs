@@ -39,8 +39,20 @@ pub struct Succession {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Predecessor {
     pub cluster_id: String,
-    /// Whether its successor has kept its sessions, and so has all of its writes.
-    pub kept_sessions: bool,
+    pub ending: Ending,
+    /// The API URLs at which a standby has followed it. Every later cluster tries to retire it there.
+    pub endpoints: Vec<String>,
+}
+
+/// The way in which a cluster was replaced. Add variants only at the end.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Ending {
+    /// It was retired first, so its successor has all of its sessions and writes.
+    Planned,
+    /// A standby has taken over by force.
+    Forced,
+    /// A copy was restored. That can be a drill, so the cluster may be meant to go on.
+    Restored,
 }
 
 /// A standby that has followed the log.
@@ -101,6 +113,8 @@ pub struct TakeOver {
     pub key: Option<KeyFingerprint>,
     /// Present unless the cluster has handed over to that standby.
     pub forced: Option<NewHistory>,
+    /// The API URLs at which it has followed the cluster.
+    pub endpoints: Vec<String>,
 }
 
 /// The start of a successor that may lack writes and sessions of its predecessor.
@@ -130,7 +144,8 @@ impl Succession {
     /// Returns whether the sessions of that cluster have gone on into this one.
     #[must_use]
     pub fn continues(&self, cluster_id: &str) -> bool {
-        let mut kept = self.predecessors.iter().take_while(|predecessor| predecessor.kept_sessions);
+        let mut kept =
+            self.predecessors.iter().take_while(|predecessor| predecessor.ending == Ending::Planned);
         kept.any(|predecessor| predecessor.cluster_id == cluster_id)
     }
 
@@ -201,8 +216,10 @@ impl<T: Tables> Entry<'_, '_, T> {
         Ok(Ok(Success::Done))
     }
 
-    fn take_over(&mut self, TakeOver { cluster_id, node, key, forced }: &TakeOver) -> Result<Outcome, Fault> {
+    fn take_over(&mut self, takeover: &TakeOver) -> Result<Outcome, Fault> {
+        let TakeOver { cluster_id, node, key, forced, endpoints } = takeover;
         if let Some(NewHistory { history_id, revision, quiet_ms }) = *forced {
+            self.rename_cluster(cluster_id, Ending::Forced, endpoints, None)?;
             let lineage = Lineage {
                 cluster_id: cluster_id.clone(),
                 history_id,
@@ -219,7 +236,7 @@ impl<T: Tables> Entry<'_, '_, T> {
             let quiet_until = self.meta.time.after_ms(quiet_ms);
             self.set_operating_state(OperatingState { is_retired: false, quiet_until })?;
         } else if self.succession.planned_for(*node).is_some() {
-            self.rename_cluster(cluster_id, true, None)?;
+            self.rename_cluster(cluster_id, Ending::Planned, endpoints, None)?;
             self.set_operating_state(OperatingState { is_retired: false, ..*self.operating })?;
         } else {
             return Ok(Err(Rejection::Succession(SuccessionRejection::NoHandover)));
@@ -234,7 +251,8 @@ impl<T: Tables> Entry<'_, '_, T> {
     pub(crate) fn rename_cluster(
         &mut self,
         cluster_id: &str,
-        kept_sessions: bool,
+        ending: Ending,
+        endpoints: &[String],
         other: Option<&str>,
     ) -> Result<(), Fault> {
         let former = self.meta.cluster_id.replace(cluster_id.to_owned());
@@ -245,9 +263,18 @@ impl<T: Tables> Entry<'_, '_, T> {
         self.change_succession(|succession| {
             let named = succession.successor.take().map(|named| named.cluster_id);
             for given_up in named.into_iter().chain(other.map(str::to_owned)).filter(|id| id != cluster_id) {
-                succession.add_predecessor(Predecessor { cluster_id: given_up, kept_sessions: false });
+                let ending = if ending == Ending::Forced { Ending::Forced } else { Ending::Restored };
+                succession.add_predecessor(Predecessor {
+                    cluster_id: given_up,
+                    ending,
+                    endpoints: Vec::new(),
+                });
             }
-            succession.add_predecessor(Predecessor { cluster_id: former, kept_sessions });
+            succession.add_predecessor(Predecessor {
+                cluster_id: former,
+                ending,
+                endpoints: endpoints.to_vec(),
+            });
         })
     }
 

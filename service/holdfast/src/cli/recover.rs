@@ -119,27 +119,28 @@ fn check_no_quorum(args: &RecoverArgs, survivor: &Survivor) -> Result<(), Fatal>
     };
     // A recovery from this log reports its damage.
     let voters = survivor.voter_addresses().unwrap_or_default();
+    check_no_successor(survivor, cluster_id, "--force")?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let runtime = runtime.map_err(|error| no_runtime(&error))?;
-    if let Some((successor, api)) = survivor.successor().unwrap_or_default()
-        && !runtime.block_on(running_members(std::slice::from_ref(&api), &successor)).is_empty()
-    {
-        let reason = format!(
-            "cluster {cluster_id} has handed over to cluster {successor}, which runs at {api}; nothing was changed\n  \
-             next:  to follow it, start this node with --standby-of; else stop it first, or use --force"
-        );
-        return Err(Fatal::new(ExitReason::Conflict, reason));
-    }
-    let running = runtime.block_on(running_members(&voters, cluster_id));
+    let running = runtime.map_err(|error| no_runtime(&error))?.block_on(running_members(&voters, cluster_id));
     if running.len() <= voters.len() / 2 {
         return Ok(());
     }
     let reason = format!(
-        "cluster {cluster_id} still runs: {} of its {} voters respond, at {}; nothing was changed\n  \
+        "cluster {cluster_id} still runs, or its successor does: {} of its {} voters respond, at {}; nothing was changed\n  \
          next:  to replace only this member, remove it from that cluster; else stop all members first, or use --force",
         running.len(),
         voters.len(),
         printable(&running.join(", ")),
+    );
+    Err(Fatal::new(ExitReason::Conflict, reason))
+}
+
+/// Refuses if the cluster has handed over. Its successor may have any members by now, so no response can show that it is lost.
+pub(super) fn check_no_successor(survivor: &Survivor, cluster_id: &str, flag: &str) -> Result<(), Fatal> {
+    let Some(successor) = survivor.successor().unwrap_or_default() else { return Ok(()) };
+    let reason = format!(
+        "cluster {cluster_id} has handed over to cluster {successor}; nothing was changed\n  \
+         next:  to follow that, start this node with --standby-of; only if all its members are lost or stopped, use {flag}"
     );
     Err(Fatal::new(ExitReason::Conflict, reason))
 }

@@ -11,9 +11,10 @@ use holdfast_cli::{confirm, output};
 use holdfast_core::NamespaceName;
 use holdfast_core::domain::RestoreKind;
 use holdfast_node::backup::{
-    EtcdSummary, QuietPeriod, Restoration, RestoreError, RestoreRequest, RestoreStage, restore,
+    EtcdSummary, QuietPeriod, Restoration, RestoreError, RestoreRequest, RestoreStage, Survivor, restore,
 };
 use holdfast_runtime::exit::{ExitReason, Fatal};
+use holdfast_storage::data_dir::Occupant;
 
 use crate::cli::backup::source::{self, Source, SourceArgs};
 use crate::cli::new_cluster::NewClusterArgs;
@@ -40,7 +41,7 @@ pub(super) struct RestoreArgs {
     /// otherwise fencing tokens can repeat
     #[arg(long = "move")]
     is_move: bool,
-    /// Do not ask on a terminal if there is no --quiet-period
+    /// Do not ask on a terminal if there is no --quiet-period, and replace data that was handed over
     #[arg(long, short)]
     yes: bool,
     /// Namespace for the keys of an etcd snapshot; start the nodes with the same
@@ -59,12 +60,23 @@ pub(super) fn run(args: RestoreArgs) -> Result<(), Fatal> {
     let request = cluster.request(RestoreKind::Backup, QuietPeriod::Unspecified)?;
     let request = RestoreRequest { replace: force, is_move, etcd_namespace, ..request };
     let advice = "use another directory, or --force to move the existing data aside";
+    if force && !yes {
+        check_not_handed_over(&request)?;
+    }
     if cluster.quiet_period.is_none() && !is_move {
         let risk = "without --quiet-period, the new cluster can grant a lock while its holder in the old one is still working; \
                     start it only after all old leases have run out, or restore with --quiet-period auto";
         confirm::accept_risk(risk, yes)?;
     }
     restore_file(&file, &source, &cluster, &request, advice).map(drop)
+}
+
+/// Refuses to roll back a region that has handed over. Data that cannot be read may be the reason for the restore.
+fn check_not_handed_over(request: &RestoreRequest<'_>) -> Result<(), Fatal> {
+    let Ok(Some(Occupant::Node(node))) = Occupant::of(request.data_dir) else { return Ok(()) };
+    let Some(cluster_id) = &node.cluster_id else { return Ok(()) };
+    let Ok(survivor) = Survivor::open(request, &node) else { return Ok(()) };
+    super::recover::check_no_successor(&survivor, cluster_id, "--yes")
 }
 
 /// Restores a file, and prints the result. `advice` is for a directory that is in use.

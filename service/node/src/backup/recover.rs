@@ -56,9 +56,9 @@ impl Survivor {
         Ok(self.node.voters()?.into_iter().map(|voter| voter.api).collect())
     }
 
-    /// Returns the id and the API address of the successor that its cluster has named, if it has both. Blocks.
-    pub fn successor(&self) -> io::Result<Option<(String, String)>> {
-        Ok(self.node.successor()?.and_then(|successor| Some((successor.cluster_id, successor.api?))))
+    /// Returns the id of the successor that its cluster has named. Blocks.
+    pub fn successor(&self) -> io::Result<Option<String>> {
+        Ok(self.node.successor()?.map(|successor| successor.cluster_id))
     }
 
     /// Returns the leases that its cluster may have granted. Blocks.

@@ -6,7 +6,8 @@ use holdfast_api::operating::OperatingView;
 use holdfast_api::succession::{HandoverRequest, PredecessorView, SuccessionView, SuccessorView};
 use holdfast_core::access::{Need, Requester};
 use holdfast_core::domain::{
-    Command, HandOver, Level, Predecessor, Rejection, SuccessionCommand, SuccessionRejection, Successor,
+    Command, Ending, HandOver, Level, Predecessor, Rejection, SuccessionCommand, SuccessionRejection,
+    Successor,
 };
 use holdfast_core::{NodeId, Revision};
 use holdfast_raft::ClusterLineage;
@@ -28,7 +29,8 @@ const ADDRESS_BYTES_MAX: usize = 260;
 pub(crate) fn view_of_predecessor(predecessor: &Predecessor) -> PredecessorView {
     let mut view = PredecessorView::default();
     view.cluster_id.clone_from(&predecessor.cluster_id);
-    view.kept_sessions = predecessor.kept_sessions;
+    view.kept_sessions = predecessor.ending == Ending::Planned;
+    view.restored = predecessor.ending == Ending::Restored;
     view
 }
 

@@ -10,13 +10,14 @@ use holdfast_api::succession::{
 use holdfast_api::terminal::printable;
 use holdfast_api::{Applied, ErrorCode};
 use holdfast_core::Revision;
-use holdfast_core::domain::{NewHistory, Predecessor, Rejection, SuccessionRejection};
+use holdfast_core::domain::{NewHistory, Rejection, SuccessionRejection};
 use holdfast_raft::{OldLeases, Status};
 use holdfast_runtime::seeded_bugs::{SeededBug, active};
 
 use crate::backup::{QuietPeriod, first_revision_now, new_cluster_id, new_history_id};
 use crate::config::StandbyConfig;
 use crate::service::request::AccessRequest;
+use crate::service::succession::is_address;
 use crate::service::{Caller, ClusterRefusal, Result, Revised, Service, ServiceError, view_of_predecessor};
 use crate::standby::{self, Checks};
 
@@ -34,7 +35,8 @@ fn handover_failed(error: &ClientError) -> ServiceError {
         ClientError::Problem(problem)
             if problem.applied == Applied::No || problem.code() == ErrorCode::MembershipChanged =>
         {
-            refused(format_args!("the primary has rejected the handover: {}", printable(&problem.detail)))
+            let why = printable(problem.detail.trim_end_matches("; nothing was changed"));
+            refused(format_args!("the primary has rejected the handover: {why}"))
         }
         ClientError::Unreachable { .. } => refused(format_args!("the primary cannot be reached: {text}")),
         ClientError::Problem(_)
@@ -105,8 +107,8 @@ impl Service {
             let old = self.lineage().cluster_id.clone();
             let old =
                 old.ok_or_else(|| refused("this standby has not loaded the state of its primary yet"))?;
-            let predecessor = Predecessor { cluster_id: old, kept_sessions: !request.force };
-            view.predecessor = view_of_predecessor(&predecessor);
+            view.predecessor.cluster_id = old;
+            view.predecessor.kept_sessions = !request.force;
             if request.force {
                 self.switch_by_force(config, request, &mut view).await?;
             } else {
@@ -187,7 +189,12 @@ impl Service {
         view: &mut SwitchoverView,
     ) -> Result<()> {
         let mut checks = Checks::of_own_node(self, config, &request.ignore);
-        checks.none_serves(standby::serving_endpoints(self, config).await);
+        let (serving, ahead) =
+            tokio::join!(standby::serving_endpoints(self, config), standby::standbys_ahead(self, config));
+        checks.none_serves(serving);
+        checks.no_copy_may_serve(self);
+        checks.none_is_ahead(ahead);
+        checks.may_retire_primary(self);
         view.checks = checks.finish().map_err(refused)?;
 
         // No entry may arrive between this view of the state and the takeover.
@@ -276,6 +283,12 @@ impl Service {
         let this = self.shared()?;
         let cluster_id = request.cluster_id.clone();
         let prepared = async {
+            if let Some(api) = &request.api {
+                if !is_address(api) {
+                    return Err(refused("the API address must be host:port"));
+                }
+                self.following.expect_successor_at(api.clone());
+            }
             // A node that waits to be added knows no leader.
             if self.raft.status().membership.members.contains_key(&self.node_id) {
                 self.check_cluster_serves(caller).await?;

@@ -91,10 +91,41 @@ impl<'a> Checks<'a> {
     /// Adds whether the primary, or a successor of it, still serves at these endpoints.
     pub(crate) fn none_serves(&mut self, serving: Vec<String>) {
         let why = format!(
-            "a cluster still serves at {}; switch without --force, or stop it first",
+            "a cluster still serves at {}; stop it first, or if this standby follows it, switch without --force",
             serving.join(", ")
         );
         self.add_overridable(SwitchCheck::Primary, (!serving.is_empty()).then_some(why));
+    }
+
+    /// Adds a failure if the primary has handed over to a promoted copy, whose address nobody knows.
+    pub(crate) fn no_copy_may_serve(&mut self, service: &Service) {
+        if let Some(named) =
+            service.lineage().succession.successor.as_ref().filter(|named| named.api.is_none())
+        {
+            let why = format!(
+                "the primary has handed over to cluster {}, which this standby cannot ask; stop that first",
+                named.cluster_id
+            );
+            self.add_overridable(SwitchCheck::Primary, Some(why));
+        }
+    }
+
+    /// Adds whether the standbys at these endpoints have writes that this one lacks.
+    pub(crate) fn none_is_ahead(&mut self, ahead: Vec<String>) {
+        let why = format!(
+            "the standby at {} has writes that this one lacks; switch to that one",
+            ahead.join(" or ")
+        );
+        self.add_overridable(SwitchCheck::Newest, (!ahead.is_empty()).then_some(why));
+    }
+
+    /// Adds whether this standby's token is an administrator's. The primary records the address of only such a standby.
+    pub(crate) fn may_retire_primary(&mut self, service: &Service) {
+        let standbys = &service.lineage().succession.standbys;
+        let lacks_role = standbys.iter().any(|known| known.node == service.node_id && known.api.is_none());
+        let why = "the token in --standby-token-file lacks the role admin, so the primary may serve again when it returns; \
+                   keep it stopped, or put its admin token into that file";
+        self.add_overridable(SwitchCheck::Rights, lacks_role.then(|| why.to_owned()));
     }
 
     /// Adds whether this standby can share snapshots with the members of the cluster that it follows.

@@ -31,7 +31,7 @@ use tokio_util::sync::CancellationToken;
 pub(crate) use self::checks::Checks;
 pub(crate) use self::fence::retire_predecessors;
 pub(crate) use self::poll::follow;
-pub(crate) use self::primary::{find_promoted_standby, primary_client, serving_endpoints};
+pub(crate) use self::primary::{find_promoted_standby, primary_client, serving_endpoints, standbys_ahead};
 use self::problem::Problem;
 pub(crate) use self::start_over::{follow_successor, is_replaced_member, log_start_over};
 pub(crate) use self::takeover::{become_member, take_over};
@@ -86,6 +86,11 @@ impl Default for Following {
 }
 
 impl Following {
+    /// Makes the standby look for the successor of its primary at this API address too.
+    pub(crate) fn expect_successor_at(&self, api: String) {
+        self.progress.send_modify(|progress| progress.promoted_standby = Some(api));
+    }
+
     pub(crate) fn view(&self) -> StandbyView {
         let progress = self.progress.borrow();
         let age = |time| Timestamp::now().duration_since(time).try_into().unwrap_or_default();

@@ -12,7 +12,7 @@ use holdfast_storage::data_dir::StandbyMarker;
 use jiff::Timestamp;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::start_over::{self, Replacement};
+use super::start_over;
 use super::{Problem, primary, takeover};
 use crate::config::StandbyConfig;
 use crate::service::Service;
@@ -224,10 +224,10 @@ impl Follower {
             self.check_key(&batch.origin)?;
             return self.note_successor().await;
         }
-        if replacement == Some(Replacement::Complete) && !batch.continues_log() {
+        if let Some(replacement) = replacement.filter(|_| !batch.continues_log()) {
             let appending = self.service.following.appending.lock().await;
             if self.service.raft.is_standby() {
-                start_over::start_over(&self.service).await;
+                start_over::start_over(&self.service, replacement).await;
             }
             drop(appending);
         }

@@ -58,6 +58,12 @@ pub(super) fn endpoints(service: &Service, config: &StandbyConfig) -> Vec<String
     endpoints
 }
 
+/// Returns [`endpoints`], and those of all members of the primary. A forced switch must reach any that still serves.
+pub(super) fn all_endpoints(service: &Service, config: &StandbyConfig) -> BTreeSet<String> {
+    let members = service.raft.followed_members().into_values().map(|member| config.url_of(&member.api));
+    endpoints(service, config).into_iter().chain(members).collect()
+}
+
 /// Returns a client for the primary, which begins with the member that this standby follows.
 pub(crate) fn primary_client(service: &Service, config: &StandbyConfig) -> Result<Client, BuildError> {
     let followed = service.following.progress.borrow().endpoint.clone();
@@ -78,8 +84,19 @@ pub(crate) async fn serving_endpoints(service: &Service, config: &StandbyConfig)
         }
     };
     let standbys = service.raft.standby_addresses().into_iter().map(|api| config.url_of(&api));
-    let known: BTreeSet<_> = endpoints(service, config).into_iter().chain(standbys).collect();
+    let known: BTreeSet<_> = all_endpoints(service, config).into_iter().chain(standbys).collect();
     join_all(known.into_iter().map(serves)).await.into_iter().flatten().collect()
+}
+
+/// Returns the endpoints of the other standbys of the same primary that have a higher revision.
+pub(crate) async fn standbys_ahead(service: &Service, config: &StandbyConfig) -> Vec<String> {
+    let is_ahead = async |api: String| {
+        let endpoint = config.url_of(&api);
+        let answer = config.client_at(&endpoint, ASK_TIMEOUT).ok()?.succession().await.ok()?;
+        let is_sibling = answer.value.standby && Some(answer.value.cluster_id) == service.cluster_id();
+        (is_sibling && Some(service.revision().as_u64()) < answer.revision).then_some(endpoint)
+    };
+    join_all(service.raft.standby_addresses().into_iter().map(is_ahead)).await.into_iter().flatten().collect()
 }
 
 /// While this standby cannot follow its primary, asks the other standbys whether one of them has replaced that by force.
@@ -94,9 +111,8 @@ pub(crate) async fn find_promoted_standby(service: Arc<Service>) {
             ask(&client, &own).await.map(|_| api)
         };
         let found = join_all(service.raft.standby_addresses().into_iter().map(has_replaced)).await;
-        service
-            .following
-            .progress
-            .send_modify(|progress| progress.promoted_standby = found.into_iter().flatten().next());
+        if let Some(api) = found.into_iter().flatten().next() {
+            service.following.expect_successor_at(api);
+        }
     }
 }

@@ -1,8 +1,8 @@
 //! Makes a node of a replaced cluster a standby of the successor, in the same data directory.
 //!
-//! The two logs have gone separate ways, so the node moves its data aside, and loads the successor's state as a new node. If the
-//! successor has all of its writes, it does that by itself, and deletes the old data after the load. Otherwise only a member does it,
-//! at a start with `--standby-of`, and the old data stays.
+//! The two logs have gone separate ways, so the node moves its data aside, and loads the successor's state as a new node. The old data
+//! is deleted after the load if the successor has all of its writes, and otherwise stays. A member with such writes waits until it gets
+//! `--standby-of`, so that an administrator can list them. A restored copy never counts as a successor, because it can be a drill.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -31,7 +31,11 @@ pub(super) enum Replacement {
 /// Asks whether the cluster at an endpoint has replaced the one with this id.
 pub(super) async fn ask(client: &Client, cluster_id: &str) -> Option<Replacement> {
     let view = client.succession().await.ok().filter(|answer| !answer.value.standby)?.value;
-    let at = view.predecessors.iter().position(|old| old.cluster_id == cluster_id)?;
+    let at = view
+        .predecessors
+        .iter()
+        .take_while(|old| !old.restored)
+        .position(|old| old.cluster_id == cluster_id)?;
     let is_complete = view.predecessors[..=at].iter().all(|old| old.kept_sessions);
     Some(if is_complete { Replacement::Complete } else { Replacement::Lossy })
 }
@@ -49,7 +53,9 @@ async fn ask_all(config: &StandbyConfig, cluster_id: &str) -> Option<Replacement
 pub(crate) async fn is_replaced_member(config: &NodeConfig, data: &DataDir) -> Option<bool> {
     let cluster_id = data.cluster_id().filter(|_| !data.is_standby())?;
     let replacement = ask_all(config.standby.as_ref()?, &cluster_id).await?;
-    Some(replacement == Replacement::Lossy)
+    let is_lossy = replacement == Replacement::Lossy;
+    // A flag that is left from an earlier switch is no request to give writes up.
+    (!is_lossy || !data.was_standby()).then_some(is_lossy)
 }
 
 /// Runs on a member until its cluster has handed over to the one at `--standby-of`.
@@ -59,18 +65,19 @@ pub(crate) async fn follow_successor(service: Arc<Service>) {
     };
     loop {
         if service.is_replaced() && ask_all(config, &cluster_id).await == Some(Replacement::Complete) {
-            return start_over(&service).await;
+            return start_over(&service, Replacement::Complete).await;
         }
         tokio::time::sleep(ASK_PERIOD).await;
     }
 }
 
-/// Makes this node start again as a new standby. Its source must have all of its writes.
-pub(super) async fn start_over(service: &Service) {
+/// Makes this node start again as a new standby.
+pub(super) async fn start_over(service: &Service, replacement: Replacement) {
     let data = Arc::clone(&service.data);
-    match tokio::task::spawn_blocking(move || data.start_over(false)).await {
+    let is_kept = replacement == Replacement::Lossy;
+    match tokio::task::spawn_blocking(move || data.start_over(is_kept)).await {
         Ok(Ok(path)) => {
-            log_start_over(&path, false);
+            log_start_over(&path, is_kept);
             service.following.starts_over.cancel();
         }
         Ok(Err(error)) => {

@@ -126,8 +126,9 @@ pub enum OpenError {
         if *was_standby {
             "a standby; start it with --standby-of, and make a cluster from it with `holdfast standby switchover`"
         } else {
-            "a member of a cluster that no cluster at --standby-of is known to have replaced; check that the successor \
-             can be reached, or start a standby on an empty directory"
+            "a member of a cluster that no cluster at --standby-of is known to have replaced; to run it as a member, remove \
+             the --standby-* flags; to make it a standby, check that the successor can be reached, or first run \
+             `holdfast recover --set-aside`"
         }
     )]
     OtherRole {

@@ -38,10 +38,15 @@ impl DataDir {
                 self.is_standby.store(true, Ordering::SeqCst);
                 Ok(())
             }
-            (false, true) if self.root.join(WAS_STANDBY).exists() => Ok(()),
+            (false, true) if self.was_standby() => Ok(()),
             (found, wanted) if found == wanted => Ok(()),
             (was_standby, _) => Err(OpenError::OtherRole { path: self.root.clone(), was_standby }),
         }
+    }
+
+    /// Returns whether it is a member's that began as a standby. Blocks briefly.
+    pub fn was_standby(&self) -> bool {
+        self.root.join(WAS_STANDBY).exists()
     }
 
     /// Durably makes this standby's directory a member's. Blocks.

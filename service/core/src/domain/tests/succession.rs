@@ -30,7 +30,13 @@ fn send(handover: HandOver) -> Command {
 }
 
 fn take_over(cluster_id: &str, by: u64, forced: Option<NewHistory>) -> Command {
-    let takeover = TakeOver { cluster_id: cluster_id.to_owned(), node: node(by), key: None, forced };
+    let takeover = TakeOver {
+        cluster_id: cluster_id.to_owned(),
+        node: node(by),
+        key: None,
+        forced,
+        endpoints: vec!["https://old:7700".to_owned()],
+    };
     Command::Succession(SuccessionCommand::TakeOver(takeover))
 }
 
@@ -44,7 +50,7 @@ fn cluster_id(store: &CheckedStore) -> String {
 
 fn predecessors(store: &CheckedStore) -> Vec<(String, bool)> {
     let all = store.view().succession().unwrap().predecessors.into_iter();
-    all.map(|old| (old.cluster_id, old.kept_sessions)).collect()
+    all.map(|old| (old.cluster_id, old.ending == crate::domain::Ending::Planned)).collect()
 }
 
 #[test]

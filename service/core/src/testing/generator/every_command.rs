@@ -195,7 +195,13 @@ impl Generator {
                 let successor = Successor { cluster_id, node, api: None, is_waiting: true };
                 SuccessionCommand::HandOver(HandOver { successor, may_retire: true, revision: None })
             }
-            1..14 => SuccessionCommand::TakeOver(TakeOver { cluster_id, node, key: None, forced: None }),
+            1..14 => SuccessionCommand::TakeOver(TakeOver {
+                cluster_id,
+                node,
+                key: None,
+                forced: None,
+                endpoints: Vec::new(),
+            }),
             14..17 => SuccessionCommand::NoteStandby { node, api: None },
             _ => SuccessionCommand::LimitLeases { ms: self.random.percent(20).then_some(10_000) },
         })

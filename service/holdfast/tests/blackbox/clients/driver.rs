@@ -159,6 +159,10 @@ impl Driver {
 
     /// Executes a command, and returns its result or its error.
     pub(super) async fn send(&self, command: &Value) -> Result<Value> {
+        self.send_within(command, TIMEOUT).await
+    }
+
+    async fn send_within(&self, command: &Value, limit: Duration) -> Result<Value> {
         let exchange = async {
             let pipes = match &self.process {
                 DriverProcess::Program { pipes, .. } => pipes,
@@ -176,13 +180,18 @@ impl Driver {
             );
             Ok(serde_json::from_str(&line)?)
         };
-        let result = async { tokio::time::timeout(TIMEOUT, exchange).await? };
+        let result = async { tokio::time::timeout(limit, exchange).await? };
         result.await.with_context(|| format!("{}: {command}", self.name))
     }
 
     /// Executes a command that must succeed.
     pub(super) async fn call(&self, command: Value) -> Result<Value> {
-        let result = self.send(&command).await?;
+        self.call_within(command, TIMEOUT).await
+    }
+
+    /// Like [`Self::call`], for a command that may take longer than [`TIMEOUT`].
+    pub(super) async fn call_within(&self, command: Value, limit: Duration) -> Result<Value> {
+        let result = self.send_within(&command, limit).await?;
         ensure!(result["error"].is_null(), "{}: {command}: {result}", self.name);
         Ok(result)
     }

@@ -1,7 +1,8 @@
 //! The Rust, Python, Go and TypeScript clients against real nodes.
 //!
 //! [`contract`] has a scenario for each clause of the client contract. [`scenarios`] runs all clients at once through each fault, and
-//! [`under_faults`] does so with hundreds of locks. [`behind_nginx`] and [`lost_quorum`] have long waits with the usual settings.
+//! [`under_faults`] does so with hundreds of locks. [`behind_nginx`] and [`lost_quorum`] have long waits with the usual settings, and
+//! [`switchover`] moves them to another region.
 //! [`packages`] installs the clients as a user does, and runs the examples of the manual and the clients' own tests.
 
 mod behind_nginx;
@@ -14,6 +15,7 @@ mod lossy_proxy;
 mod lost_quorum;
 mod packages;
 mod scenarios;
+mod switchover;
 mod tap;
 mod under_faults;
 

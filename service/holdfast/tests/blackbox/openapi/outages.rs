@@ -58,12 +58,12 @@ async fn check_unknown_outcome_and_no_leader(is_selected: fn(&ApiOperation) -> b
     all_rejected(api(&cluster, asked), needing_level, 409, "not-caught-up").await;
     // Below their level, the newest commands first ask the leader whether it knows them, and so would fail definitely.
     cluster.node_mut(other).start().unwrap_or_else(|error| panic!("{error:#}"));
-    let raise = raw_request("POST", "/v1/cluster/level").json(&json!({ "level": 5 })).bytes();
-    let raised = poll("level 5", Duration::from_secs(20), async || {
+    let raise = raw_request("POST", "/v1/cluster/level").json(&json!({ "level": 6 })).bytes();
+    let raised = poll("level 6", Duration::from_secs(20), async || {
         let response = exchange(api(&cluster, leader), &raise).await.map(|response| response.status);
         let metrics = Metrics::scrape(cluster.http(), &cluster.nodes()[asked].ops_url()).await;
         match metrics.map(|metrics| metrics.value("holdfast_cluster_level", &[])) {
-            Ok(Some(level)) if level >= 5.0 => Polled::Ready(()),
+            Ok(Some(level)) if level >= 6.0 => Polled::Ready(()),
             _ => Polled::NotYet(format!("{response:?}")),
         }
     });

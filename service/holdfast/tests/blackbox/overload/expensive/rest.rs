@@ -27,7 +27,7 @@ const ADMINISTRATIVE: &str = "addMember backUp bootstrap createNamespace deleteB
     getIssuer getQuota getRevocation getRole getToken listBindings listIssuers listQuotas listRevocations listRoles \
     listTokens promoteMember putBinding putIssuer putQuota putRevocation putRole putToken raiseClusterLevel \
     rebuildMember removeMember setMemberAddress transferLeader getClusterRetention setClusterRetention importZnodes \
-    changeOperatingState raiseRevision getLog getLogBase";
+    changeOperatingState raiseRevision getLog getLogBase getSuccession handOver switchOver prepareToJoin";
 /// The routes whose cost does not depend on the request, so that their examples serve.
 const CONSTANT: [(Role, &str); 2] = [
     (

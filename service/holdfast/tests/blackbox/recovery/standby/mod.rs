@@ -2,7 +2,10 @@
 
 mod faults;
 mod following;
+mod interrupted;
+mod mistakes;
 mod promotion;
+mod switchover;
 
 use anyhow::{Context, Result};
 use holdfast_api::client::Client;

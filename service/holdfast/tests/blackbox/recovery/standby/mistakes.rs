@@ -1,0 +1,151 @@
+//! An administrator errs around a switch. That loses no write, and leaves one active cluster.
+
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use holdfast_tests::harness::{Cluster, NodeOptions, Scratch, Shell};
+
+use super::switchover::{following, switchover, wait_ended};
+use super::{flags, start, stores, wait_caught_up, wait_cause};
+use crate::recovery::{
+    NAMESPACE, Successor, check_value, client, cluster_id, put, refusal, rejected, run, wait_value,
+};
+
+/// Kills a primary, and switches to its standby by force.
+async fn forced(primary: &mut Cluster) -> Result<Cluster> {
+    let standby = following(&primary.endpoints(), &[]).await?;
+    primary.node_mut(0).kill()?;
+    run(&Shell::without_endpoint()?, &switchover(&standby.endpoints(), &["--force"])).await?;
+    Ok(standby)
+}
+
+async fn check_returns_retired(primary: &mut Cluster) -> Result<()> {
+    primary.node_mut(0).start()?;
+    let returned = client(primary)?.with_deadline(Duration::from_secs(6));
+    rejected(returned.lock(NAMESPACE, "job").acquire().await, "cluster-retired")
+}
+
+#[tokio::test]
+async fn a_forced_successor_retires_the_old_primary_without_its_standby_flags() -> Result<()> {
+    let mut primary = Cluster::start(1).await?;
+    let mut successor = forced(&mut primary).await?;
+    successor.node_mut(0).set_args(Vec::new());
+    successor.node_mut(0).restart()?;
+    put(&client(&successor)?, "key", "value").await?;
+    check_returns_retired(&mut primary).await
+}
+
+#[tokio::test]
+async fn the_successor_of_a_forced_successor_retires_the_first_primary() -> Result<()> {
+    let mut first = Cluster::start(1).await?;
+    let mut second = forced(&mut first).await?;
+    let _third = forced(&mut second).await?;
+    check_returns_retired(&mut first).await
+}
+
+#[tokio::test]
+async fn a_forced_switch_goes_to_the_newest_standby_and_the_others_keep_what_it_lacks() -> Result<()> {
+    const LATER: &str = "w8Hn3KdQ6zRb1VfT9xMa";
+    let mut primary = Cluster::start(1).await?;
+    let endpoints = primary.endpoints();
+    let (mut behind, ahead) = tokio::try_join!(following(&endpoints, &[]), following(&endpoints, &[]))?;
+    wait_caught_up(&client(&behind)?).await?;
+    behind.node_mut(0).kill()?;
+    put(&client(&primary)?, "later", LATER).await?;
+    wait_value(&client(&ahead)?, "later", LATER).await?;
+    primary.node_mut(0).kill()?;
+    behind.node_mut(0).start()?;
+    wait_cause(&client(&behind)?, "unreachable").await?;
+
+    let shell = Shell::without_endpoint()?;
+    let both = [behind.endpoints(), ahead.endpoints()].concat();
+    for listed in [&both[..1], &both] {
+        ensure!(refusal(&shell, 4, &switchover(listed, &["--force"])).await?.contains("--ignore newest"));
+    }
+    let text = run(&shell, &switchover(&both, &["--force", "--ignore=newest"])).await;
+    ensure!(text.map_err(|error| ahead.explain(error))?.contains("is a voter"));
+    ensure!(stores(&ahead, LATER)?, "the write was not kept");
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_node_that_cannot_join_stops_the_command_before_the_switch() -> Result<()> {
+    let (primary, other) = tokio::try_join!(Cluster::start(1), Cluster::start(1))?;
+    let standby = following(&primary.endpoints(), &[]).await?;
+    let foreign = following(&other.endpoints(), &[]).await?;
+    let shell = Shell::without_endpoint()?;
+    let options = NodeOptions { args: flags(&primary.endpoints(), &[]), env: Vec::new() }.with_etcd();
+    let with_etcd = Cluster::launch(1, &options).await?;
+    wait_caught_up(&client(&with_etcd)?).await?;
+    for wrong in [&primary, &other, &foreign, &with_etcd] {
+        refusal(&shell, 4, &switchover(&[standby.endpoints(), wrong.endpoints()].concat(), &[])).await?;
+    }
+    put(&client(&primary)?, "key", "still").await?;
+
+    let mut empty = Cluster::launch(1, &NodeOptions::default()).await?;
+    let both = [standby.endpoints(), empty.endpoints()].concat();
+    run(&shell, &switchover(&both, &[])).await?;
+    empty.node_mut(0).kill()?;
+    empty.node_mut(0).wipe()?;
+    empty.node_mut(0).start()?;
+    ensure!(refusal(&shell, 4, &switchover(&both, &[])).await?.contains("cluster remove"));
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_restore_in_the_old_region_never_replaces_the_successor() -> Result<()> {
+    let mut old = Cluster::start(1).await?;
+    let old_id = cluster_id(&client(&old)?).await?;
+    let mut new = following(&old.endpoints(), &[]).await?;
+    let shell = Shell::at(&new.endpoints())?;
+    run(&shell, &switchover(&new.endpoints(), &[])).await?;
+    wait_ended(&old, 0).await?;
+    let scratch = Scratch::new()?;
+    let file = scratch.path().join("backup").display().to_string();
+    run(&shell, &["backup", &file]).await?;
+    put(&client(&new)?, "key", "after the backup").await?;
+
+    old.node_mut(0).stop().await?;
+    let dir = old.nodes()[0].data_dir().display().to_string();
+    ensure!(
+        refusal(&shell, 4, &["recover", "--data-dir", &dir, "--cluster-id", &old_id])
+            .await?
+            .contains("has handed over")
+    );
+    let restore = ["restore", &file, "--data-dir", &dir, "--force", "--quiet-period=auto"];
+    ensure!(refusal(&shell, 4, &restore).await?.contains("has handed over"));
+    run(&shell, &[&restore[..], &["--yes"]].concat()).await?;
+    old.node_mut(0).start()?;
+    put(&client(&old)?, "key", "drill").await?;
+    new.node_mut(0).restart()?;
+    check_value(&client(&new)?, "key", "after the backup").await
+}
+
+#[tokio::test]
+async fn a_promoted_copy_stops_a_forced_switch_to_its_source() -> Result<()> {
+    let primary = Cluster::start(1).await?;
+    let standby = following(&primary.endpoints(), &[]).await?;
+    let shell = Shell::at(&primary.endpoints())?;
+    let id = cluster_id(&client(&primary)?).await?;
+    run(&shell, &["cluster", "retire", "--cluster-id", &id]).await?;
+    let copy = Successor::new(NodeOptions::default())?;
+    run(&shell, &["standby", "promote", &standby.nodes()[0].api_url(), "--data-dir", &copy.data_dir()])
+        .await?;
+    wait_cause(&client(&standby)?, "replaced").await?;
+    let error = refusal(&shell, 4, &switchover(&standby.endpoints(), &["--force"])).await?;
+    ensure!(error.contains("--ignore primary"), "{error}");
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_forced_switch_asks_the_members_that_its_flag_does_not_name() -> Result<()> {
+    let mut primary = Cluster::start(3).await?;
+    let named = (primary.wait_leader().await? + 1) % 3;
+    let standby = start(&[primary.nodes()[named].api_url()], &[]).await?;
+    wait_caught_up(&client(&standby)?).await?;
+    primary.node_mut(named).kill()?;
+    let error =
+        refusal(&Shell::without_endpoint()?, 4, &switchover(&standby.endpoints(), &["--force"])).await?;
+    ensure!(error.contains("still serves"), "{error}");
+    Ok(())
+}
