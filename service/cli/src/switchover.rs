@@ -106,7 +106,7 @@ fn failed(standby: &ClusterClient, error: &ClientError) -> Fatal {
         _ if error.is_unsupported() => {
             standby.refused(ExitReason::Conflict, WHAT, "the standby is older than 0.4.0", "upgrade it")
         }
-        ClientError::Problem(problem) if problem.status() == 409 => {
+        ClientError::Problem(problem) if matches!(problem.status(), 409 | 412) => {
             let why = printable(&problem.detail).replace("; check `", "\n  check `");
             standby.refused(ExitReason::Conflict, WHAT, &why, "mend the cause, and repeat the command")
         }
@@ -143,16 +143,7 @@ async fn checked_member(
             "remove that member with `holdfast cluster remove`, and repeat the command",
         );
     }
-    let health =
-        member.status_client().cluster_health().await.map_err(|error| member.failed(&what, &error))?;
-    let is_standby = health.value.standby.is_some();
-    let Some(their_cluster) = theirs.cluster_id else {
-        return if is_standby {
-            refused(ExitReason::Conflict, "it has not loaded the state yet", "wait for that")
-        } else {
-            Ok(member)
-        };
-    };
+    let Some(their_cluster) = theirs.cluster_id else { return Ok(member) };
     let their_lineage = match member.client().succession().await {
         Err(error) if error.is_unsupported() => {
             return refused(ExitReason::Conflict, "it is older than 0.4.0", "upgrade it");
@@ -160,6 +151,7 @@ async fn checked_member(
         answer => answer.map_err(|error| member.failed(&what, &error))?.value,
     };
     let lineage = successor.client().succession().await.map_err(|error| failed(successor, &error))?.value;
+    let is_standby = their_lineage.standby;
     let has_replaced_it = lineage.predecessors.iter().any(|old| old.cluster_id == their_cluster);
     let belongs = if their_cluster == lineage.cluster_id {
         is_standby || !lineage.standby
@@ -212,8 +204,9 @@ async fn add(
     format: Format,
 ) -> Result<(), Fatal> {
     let node = member.view().await?;
-    // An empty node needs no preparation.
-    if node.cluster_id.is_some() {
+    let health = member.status_client().cluster_health().await;
+    // A node that waits to be added needs no preparation.
+    if node.cluster_id.is_some() || health.is_ok_and(|health| health.value.standby.is_some()) {
         let mut request = JoinRequest::new(cluster_id.to_owned());
         request.api = Some(successor.view().await?.this_node.api);
         let prepared = member.client().with_attempt_timeout(ATTEMPT_TIMEOUT).prepare_to_join(&request).await;

@@ -287,7 +287,7 @@ impl Service {
                 if !is_address(api) {
                     return Err(refused("the API address must be host:port"));
                 }
-                self.following.expect_successor_at(api.clone());
+                self.following.expect_to_join(api.clone());
             }
             // A node that waits to be added knows no leader.
             if self.raft.status().membership.members.contains_key(&self.node_id) {
@@ -306,7 +306,12 @@ impl Service {
         }
         let mut lineage = self.raft.watch_lineage();
         let follows = lineage.wait_for(|lineage| lineage.cluster_id.as_deref() == Some(cluster_id));
-        if tokio::time::timeout(TAKEOVER_TIMEOUT, follows).await.is_err() {
+        let follows = tokio::time::timeout(TAKEOVER_TIMEOUT, follows).await.map(|waited| waited.is_ok());
+        if follows == Ok(false) {
+            // The node starts over, and the repeated request finds it.
+            return Err(ServiceError::shutting_down());
+        }
+        if follows.is_err() {
             let why = self.following.view().detail.unwrap_or_else(|| "it follows another one".to_owned());
             return Err(refused(format_args!(
                 "this standby does not follow cluster {}: {why}",

@@ -67,6 +67,8 @@ struct Progress {
     follows_successor: bool,
     /// The API address of another standby whose cluster has replaced its primary.
     promoted_standby: Option<String>,
+    /// Whether an administrator has asked it to join a successor.
+    is_joining: bool,
     /// The time at which this process asked for its takeover.
     switch_began: Option<Instant>,
     /// After a takeover, the reason why a replaced cluster may still serve.
@@ -86,9 +88,12 @@ impl Default for Following {
 }
 
 impl Following {
-    /// Makes the standby look for the successor of its primary at this API address too.
-    pub(crate) fn expect_successor_at(&self, api: String) {
-        self.progress.send_modify(|progress| progress.promoted_standby = Some(api));
+    /// Makes the standby look for the successor of its primary at this API address too, even if it must give writes up for that.
+    pub(crate) fn expect_to_join(&self, api: String) {
+        self.progress.send_modify(|progress| {
+            progress.promoted_standby = Some(api);
+            progress.is_joining = true;
+        });
     }
 
     pub(crate) fn view(&self) -> StandbyView {

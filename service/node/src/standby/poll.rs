@@ -12,7 +12,7 @@ use holdfast_storage::data_dir::StandbyMarker;
 use jiff::Timestamp;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::start_over;
+use super::start_over::{self, Replacement};
 use super::{Problem, primary, takeover};
 use crate::config::StandbyConfig;
 use crate::service::Service;
@@ -224,7 +224,10 @@ impl Follower {
             self.check_key(&batch.origin)?;
             return self.note_successor().await;
         }
-        if let Some(replacement) = replacement.filter(|_| !batch.continues_log()) {
+        // Only an administrator gives up writes that the successor lacks.
+        let is_joining = self.service.following.progress.borrow().is_joining;
+        let may_start_over = |replacement: &Replacement| *replacement == Replacement::Complete || is_joining;
+        if let Some(replacement) = replacement.filter(may_start_over).filter(|_| !batch.continues_log()) {
             let appending = self.service.following.appending.lock().await;
             if self.service.raft.is_standby() {
                 start_over::start_over(&self.service, replacement).await;

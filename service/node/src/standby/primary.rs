@@ -112,7 +112,7 @@ pub(crate) async fn find_promoted_standby(service: Arc<Service>) {
         };
         let found = join_all(service.raft.standby_addresses().into_iter().map(has_replaced)).await;
         if let Some(api) = found.into_iter().flatten().next() {
-            service.following.expect_successor_at(api);
+            service.following.progress.send_modify(|progress| progress.promoted_standby = Some(api));
         }
     }
 }

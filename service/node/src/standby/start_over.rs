@@ -1,8 +1,8 @@
 //! Makes a node of a replaced cluster a standby of the successor, in the same data directory.
 //!
 //! The two logs have gone separate ways, so the node moves its data aside, and loads the successor's state as a new node. The old data
-//! is deleted after the load if the successor has all of its writes, and otherwise stays. A member with such writes waits until it gets
-//! `--standby-of`, so that an administrator can list them. A restored copy never counts as a successor, because it can be a drill.
+//! is deleted after the load if the successor has all of its writes, and otherwise stays. A node with such writes waits for an
+//! administrator: a member until it gets `--standby-of`, and a standby until it is asked to join. A restored copy never counts as a successor, because it can be a drill.
 
 use std::path::Path;
 use std::sync::Arc;

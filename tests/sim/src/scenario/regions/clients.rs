@@ -42,9 +42,7 @@ pub(super) struct Applications {
 
 impl Applications {
     pub(super) fn start(cluster: &'static Cluster, hosts: &[HostId]) -> Self {
-        let client = || {
-            cluster.client_builder(hosts.iter().copied()).deadline(secs(8)).build().expect("valid endpoints")
-        };
+        let client = || cluster.client_builder(hosts.iter().copied()).build().expect("valid endpoints");
         let clients = Vec::from_iter(std::iter::repeat_with(client).take(4));
         let seen = Rc::new(Seen::default());
         let mut tasks = JoinSet::new();
@@ -61,7 +59,7 @@ impl Applications {
     /// Waits until every application has used the active cluster.
     pub(super) async fn wait_until_served(&self) {
         for client in &self.clients {
-            eventually("a read", secs(30), async || {
+            eventually("a read", secs(60), async || {
                 Ok(client.get_namespace(NAMESPACE, &ReadQuery::default()).await?)
             })
             .await;

@@ -1,15 +1,11 @@
 //! An administrator errs around a switch. That loses no write, and leaves one active cluster.
 
-use std::time::Duration;
-
 use anyhow::{Result, ensure};
 use holdfast_tests::harness::{Cluster, NodeOptions, Scratch, Shell};
 
-use super::switchover::{following, switchover, wait_ended};
+use super::switchover::{check_returns_retired, following, switchover, wait_ended};
 use super::{flags, start, stores, wait_caught_up, wait_cause};
-use crate::recovery::{
-    NAMESPACE, Successor, check_value, client, cluster_id, put, refusal, rejected, run, wait_value,
-};
+use crate::recovery::{Successor, check_value, client, cluster_id, put, refusal, run, wait_value};
 
 /// Kills a primary, and switches to its standby by force.
 async fn forced(primary: &mut Cluster) -> Result<Cluster> {
@@ -17,12 +13,6 @@ async fn forced(primary: &mut Cluster) -> Result<Cluster> {
     primary.node_mut(0).kill()?;
     run(&Shell::without_endpoint()?, &switchover(&standby.endpoints(), &["--force"])).await?;
     Ok(standby)
-}
-
-async fn check_returns_retired(primary: &mut Cluster) -> Result<()> {
-    primary.node_mut(0).start()?;
-    let returned = client(primary)?.with_deadline(Duration::from_secs(6));
-    rejected(returned.lock(NAMESPACE, "job").acquire().await, "cluster-retired")
 }
 
 #[tokio::test]

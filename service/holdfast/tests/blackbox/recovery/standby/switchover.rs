@@ -49,12 +49,30 @@ pub(super) async fn wait_ended(node: &Cluster, index: usize) -> Result<()> {
     let ended =
         poll("the node to end its service", TIMEOUT, async || match node.http().get(&health).send().await {
             Ok(response) if response.status() == 503 => match response.text().await {
-                Ok(text) if text.contains("replaced") => Polled::Ready(()),
+                Ok(text) if text.contains("handed over") => Polled::Ready(()),
                 other => Polled::NotYet(format!("{other:?}")),
             },
             other => Polled::NotYet(format!("{other:?}")),
         });
     ended.await.map_err(|error| node.explain(error))
+}
+
+/// Starts an old primary, and asks it for a lock from its first moment on, until it says that it is retired.
+pub(super) async fn check_returns_retired(primary: &mut Cluster) -> Result<()> {
+    primary.node_mut(0).start()?;
+    let url = format!("{}/v1/namespaces/{NAMESPACE}/locks/free/claims", primary.nodes()[0].api_url());
+    let decided = poll("a grant or the retirement", TIMEOUT, async || {
+        let request = primary.http().post(&url).json(&json!({ "ttl_ms": 15_000 }));
+        match async { request.send().await?.json::<Value>().await }.await {
+            Ok(body) if body["cause"] == "cluster-retired" || body["fencing_token"].is_number() => {
+                Polled::Ready(body)
+            }
+            other => Polled::NotYet(format!("{other:?}")),
+        }
+    });
+    let body = decided.await?;
+    ensure!(body["cause"] == "cluster-retired", "the old primary has granted a lock: {body}");
+    Ok(())
 }
 
 #[tokio::test]
@@ -166,7 +184,7 @@ async fn of_two_standbys_only_one_succeeds_and_nothing_makes_a_second_cluster() 
         ("switchover", json!({})),
         ("join", json!({ "cluster_id": old_id })),
     ] {
-        post(&primary, route, body).await.rejected(409, "membership-changed");
+        post(&primary, route, body).await.rejected(412, "membership-changed");
     }
     post(&loser, "switchover", json!({ "force": true })).await.rejected(409, "not-caught-up");
     let scratch = Scratch::new()?;
@@ -261,10 +279,7 @@ async fn a_forced_successor_retires_the_old_primary_before_that_grants_a_lock() 
         .header("Guard-Cluster", &old_id);
     sent(&standby, guarded.body("yes")).await.rejected(412, "stale-token");
 
-    // This client knows only the old primary, and asks it from its first moment on.
-    primary.node_mut(0).start()?;
-    let returned = old.with_deadline(Duration::from_secs(6));
-    rejected(returned.lock(NAMESPACE, "other").acquire().await, "cluster-retired")?;
+    check_returns_retired(&mut primary).await?;
     wait_ended(&primary, 0).await?;
 
     primary.node_mut(0).set_args(flags(&standby.endpoints(), &[]));
@@ -276,17 +291,16 @@ async fn a_forced_successor_retires_the_old_primary_before_that_grants_a_lock() 
 
 #[tokio::test]
 async fn a_client_never_returns_to_a_replaced_cluster_that_still_serves() -> Result<()> {
-    let primary = Cluster::start(1).await?;
-    let (url, link) = primary.distant_api(0, Duration::ZERO).await?;
-    let mut standby = following(&[url], &[]).await?;
-    drop(link);
-    standby.node_mut(0).restart()?;
-    wait_cause(&client(&standby)?, "unreachable").await?;
+    let mut primary = Cluster::start(1).await?;
+    let mut standby = following(&primary.endpoints(), &[]).await?;
+    primary.node_mut(0).kill()?;
     run(&Shell::without_endpoint()?, &switchover(&standby.endpoints(), &["--force"])).await?;
-
     let both = Client::new([standby.endpoints(), primary.endpoints()].concat())?;
     put(&both, "key", "new").await?;
+
     standby.node_mut(0).kill()?;
+    primary.node_mut(0).start()?;
+    put(&client(&primary)?, "other", "old").await?;
     put(&impatient(&both), "key", "wrong").await.err().context("the old primary took the write")?;
     // The write was not applied: this one creates the key.
     let request = raw_request("PUT", format!("/v1/namespaces/{NAMESPACE}/config/key")).body("old");
@@ -303,7 +317,7 @@ async fn a_limit_of_ttls_rejects_longer_sessions_and_sets_the_quiet_period() -> 
     post(&primary, "state", too_short).await.rejected(422, "out-of-range");
     run(&shell, &["cluster", "max-ttl", "2m"]).await?;
     let too_long = old.session(Duration::from_secs(110)).lock_delay(Duration::from_secs(11)).start().await;
-    ensure!(too_long.is_err_and(|error| error.to_string().contains("max-ttl")));
+    ensure!(too_long.is_err_and(|error| error.to_string().contains("at most 120000 ms")));
 
     let standby = following(&primary.endpoints(), &[]).await?;
     primary.node_mut(0).kill()?;
