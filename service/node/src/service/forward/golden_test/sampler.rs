@@ -8,7 +8,7 @@ use serde::de::value::Error;
 use serde::de::{self, DeserializeOwned, DeserializeSeed, IntoDeserializer as _, Visitor};
 
 /// A field that rejects one of these texts gets the next.
-const TEXTS: [&str; 7] = [
+const TEXTS: [&str; 8] = [
     "a#",
     "token:a#",
     "[]",
@@ -16,6 +16,7 @@ const TEXTS: [&str; 7] = [
     r#"{"membership_log_id":"1","level":1,"members":[]}"#,
     r#"{"id":"a","name":"a","prefixes":[]}"#,
     r#"{"name":"a","revision":1,"prefixes":[],"message":"","age_ms":0,"keys":1,"prefix":"","releases":[],"consumers":[],"complete":true}"#,
+    r#"{"cluster_id":"a","predecessors":[],"standby":false,"access":"open"}"#,
 ];
 /// Lists are empty below this depth, which ends recursive types.
 const DEPTH_MAX: usize = 14;
