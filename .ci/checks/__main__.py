@@ -20,7 +20,7 @@ CHECKS = (
     ".ci/run-sim sweep --first 24 --seeds 12 --repeat-every 8 --all-commands",
     ".ci/run-sim sweep --first 6 --seeds 2 --repeat-every 1 --focus slow-election",
     ".ci/run-sim sweep --first 2 --seeds 1 --focus deaf-leader",
-    ".ci/run-sim sweep --first 1 --seeds 4 --focus regions",
+    ".ci/run-sim sweep --first 1 --seeds 2 --focus regions",
     ".ci/run-sim bugs --first 3 --seeds 10 answer-before-fsync guard-before-propose",
 )
 # The simulation's own profile would compile everything once more.

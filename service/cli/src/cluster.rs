@@ -172,7 +172,7 @@ enum Command {
     Retire(operating::RetireArgs),
     /// End a retirement, or else the quiet period after a restore
     ///
-    /// A cluster that has handed over to a successor cannot be resumed. End a quiet period only
+    /// A cluster that has a successor cannot be resumed. End a quiet period only
     /// if no holder of a lock from before the restore can still be working.
     #[command(after_help = "Examples:
   holdfast cluster resume

@@ -148,7 +148,7 @@ pub(crate) async fn resume(cluster: &ClusterClient, args: &ResumeArgs, format: F
     }
     if let Some(successor) = &health.successor {
         let why = format!(
-            "it has handed over to cluster {}, and never serves again",
+            "it has a successor, cluster {}, and never serves again",
             printable(&successor.cluster_id)
         );
         let advice =

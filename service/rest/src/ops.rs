@@ -129,7 +129,7 @@ async fn readyz(State(state): State<OpsState>) -> Response {
     // The checks behind the other reasons run on those threads.
     let probe = state.node_runtime.spawn(std::future::ready(()));
     let unready = match tokio::time::timeout(READINESS_TIMEOUT, probe).await {
-        Ok(_) if app.service.is_replaced() => vec!["the cluster has handed over to a successor".to_owned()],
+        Ok(_) if app.service.is_replaced() => vec!["the cluster has a successor".to_owned()],
         Ok(_) => app.service.unready_reasons(),
         Err(_) => vec!["all worker threads are unresponsive; check the disk and the CPU limit".to_owned()],
     };

@@ -74,11 +74,12 @@ const RULES: &[ImportRule] = &[
     },
     ImportRule {
         folder: "service",
-        // The node is an HTTP client of token issuers, and the black-box tests are clients of the node.
+        // The node is an HTTP client of token issuers, a backup one of object stores, and the black-box tests are clients of the node.
         except: &[
             "service/rest",
             "service/console",
             "service/api",
+            "service/backup",
             "service/etcd",
             "service/node/src/auth/fetch",
             "service/holdfast/tests",

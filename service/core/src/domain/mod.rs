@@ -79,7 +79,7 @@ pub use proposal::{FORMAT as PROPOSAL_FORMAT, ProposalError};
 pub use restore::{Lineage, RestoreKind};
 pub use settings::Settings;
 pub use succession::{
-    Ending, HandOver, KnownStandby, NewHistory, Predecessor, Succession, SuccessionCommand,
+    HandOver, KnownStandby, NewHistory, Predecessor, Replacement, Succession, SuccessionCommand,
     SuccessionRejection, Successor, TakeOver,
 };
 pub use tables::record::{FORMAT as ROW_FORMAT, carried_checksum};

@@ -21,7 +21,9 @@ use crate::domain::apply_batch::Batch;
 use crate::domain::entry::Entry;
 use crate::domain::sessions::session::Session;
 use crate::domain::tables::key::{KeyRange, KeyReader};
-use crate::domain::{EndReason, Ending, Fault, OperatingState, Table, Tables, tables::key, tables::record};
+use crate::domain::{
+    EndReason, Fault, OperatingState, Replacement, Table, Tables, tables::key, tables::record,
+};
 use crate::limits::{EXPIRE_OWNED_MAX, EXPIRE_SESSIONS_MAX, PAGE_ROWS_MAX};
 use crate::{NodeId, Revision};
 
@@ -97,8 +99,8 @@ impl<T: Tables> Entry<'_, '_, T> {
         progress: &mut RestoreProgress,
     ) -> Result<bool, Fault> {
         let keeps_sessions = kind == RestoreKind::Switchover;
-        let ending = if keeps_sessions { Ending::Planned } else { Ending::Restored };
-        self.rename_cluster(&lineage.cluster_id, ending, &[], lineage.also_replaces.as_deref())?;
+        let replacement = if keeps_sessions { Replacement::Planned } else { Replacement::Restored };
+        self.rename_cluster(&lineage.cluster_id, replacement, &[], lineage.also_replaces.as_deref())?;
         self.meta.history_id = lineage.history_id;
         self.meta.revision = lineage.revision;
 

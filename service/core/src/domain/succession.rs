@@ -39,14 +39,14 @@ pub struct Succession {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Predecessor {
     pub cluster_id: String,
-    pub ending: Ending,
+    pub replacement: Replacement,
     /// The API URLs at which a standby has followed it. Every later cluster tries to retire it there.
     pub endpoints: Vec<String>,
 }
 
 /// The way in which a cluster was replaced. Add variants only at the end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Ending {
+pub enum Replacement {
     /// It was retired first, so its successor has all of its sessions and writes.
     Planned,
     /// A standby has taken over by force.
@@ -130,11 +130,11 @@ pub struct NewHistory {
 /// The reason why a step of a succession, or a lease, was rejected. Add variants only at the end.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum SuccessionRejection {
-    #[error("this cluster has handed over to cluster {0}, and never serves again")]
+    #[error("this cluster has a successor, cluster {0}, and never serves again")]
     HasSuccessor(String),
     #[error("this cluster is not retired, or has changed since it was copied")]
     NotRetired,
-    #[error("this cluster has not handed over to that node")]
+    #[error("that node is not the successor of this cluster")]
     NoHandover,
     #[error("the TTL plus the lock delay must be at most {0} ms in this cluster")]
     LeaseTooLong(u64),
@@ -144,8 +144,10 @@ impl Succession {
     /// Returns whether the sessions of that cluster have gone on into this one.
     #[must_use]
     pub fn continues(&self, cluster_id: &str) -> bool {
-        let mut kept =
-            self.predecessors.iter().take_while(|predecessor| predecessor.ending == Ending::Planned);
+        let mut kept = self
+            .predecessors
+            .iter()
+            .take_while(|predecessor| predecessor.replacement == Replacement::Planned);
         kept.any(|predecessor| predecessor.cluster_id == cluster_id)
     }
 
@@ -219,7 +221,7 @@ impl<T: Tables> Entry<'_, '_, T> {
     fn take_over(&mut self, takeover: &TakeOver) -> Result<Outcome, Fault> {
         let TakeOver { cluster_id, node, key, forced, endpoints } = takeover;
         if let Some(NewHistory { history_id, revision, quiet_ms }) = *forced {
-            self.rename_cluster(cluster_id, Ending::Forced, endpoints, None)?;
+            self.rename_cluster(cluster_id, Replacement::Forced, endpoints, None)?;
             let lineage = Lineage {
                 cluster_id: cluster_id.clone(),
                 history_id,
@@ -236,7 +238,7 @@ impl<T: Tables> Entry<'_, '_, T> {
             let quiet_until = self.meta.time.after_ms(quiet_ms);
             self.set_operating_state(OperatingState { is_retired: false, quiet_until })?;
         } else if self.succession.planned_for(*node).is_some() {
-            self.rename_cluster(cluster_id, Ending::Planned, endpoints, None)?;
+            self.rename_cluster(cluster_id, Replacement::Planned, endpoints, None)?;
             self.set_operating_state(OperatingState { is_retired: false, ..*self.operating })?;
         } else {
             return Ok(Err(Rejection::Succession(SuccessionRejection::NoHandover)));
@@ -251,7 +253,7 @@ impl<T: Tables> Entry<'_, '_, T> {
     pub(crate) fn rename_cluster(
         &mut self,
         cluster_id: &str,
-        ending: Ending,
+        replacement: Replacement,
         endpoints: &[String],
         other: Option<&str>,
     ) -> Result<(), Fault> {
@@ -263,16 +265,20 @@ impl<T: Tables> Entry<'_, '_, T> {
         self.change_succession(|succession| {
             let named = succession.successor.take().map(|named| named.cluster_id);
             for given_up in named.into_iter().chain(other.map(str::to_owned)).filter(|id| id != cluster_id) {
-                let ending = if ending == Ending::Forced { Ending::Forced } else { Ending::Restored };
+                let replacement = if replacement == Replacement::Forced {
+                    Replacement::Forced
+                } else {
+                    Replacement::Restored
+                };
                 succession.add_predecessor(Predecessor {
                     cluster_id: given_up,
-                    ending,
+                    replacement,
                     endpoints: Vec::new(),
                 });
             }
             succession.add_predecessor(Predecessor {
                 cluster_id: former,
-                ending,
+                replacement,
                 endpoints: endpoints.to_vec(),
             });
         })

@@ -139,7 +139,7 @@ fn check_no_quorum(args: &RecoverArgs, survivor: &Survivor) -> Result<(), Fatal>
 pub(super) fn check_no_successor(survivor: &Survivor, cluster_id: &str, flag: &str) -> Result<(), Fatal> {
     let Some(successor) = survivor.successor().unwrap_or_default() else { return Ok(()) };
     let reason = format!(
-        "cluster {cluster_id} has handed over to cluster {successor}; nothing was changed\n  \
+        "cluster {cluster_id} has a successor, cluster {successor}; nothing was changed\n  \
          next:  to follow that, start this node with --standby-of; only if all its members are lost or stopped, use {flag}"
     );
     Err(Fatal::new(ExitReason::Conflict, reason))

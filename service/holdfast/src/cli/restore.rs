@@ -41,7 +41,7 @@ pub(super) struct RestoreArgs {
     /// otherwise fencing tokens can repeat
     #[arg(long = "move")]
     is_move: bool,
-    /// Do not ask on a terminal if there is no --quiet-period, and replace data that was handed over
+    /// Do not ask on a terminal if there is no --quiet-period, and replace a cluster that has a successor
     #[arg(long, short)]
     yes: bool,
     /// Namespace for the keys of an etcd snapshot; start the nodes with the same

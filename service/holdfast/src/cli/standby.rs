@@ -37,7 +37,7 @@ const RELAY_TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) enum StandbyCommand {
     /// Make a running standby the successor of its primary
     ///
-    /// The standby runs its checks, has the primary hand over, and then leads a new cluster at the
+    /// The standby runs its checks, has the primary retire, and then leads a new cluster at the
     /// same address. Nothing is lost, and sessions, locks and watches go on. If the command fails
     /// or is interrupted, repeat it. It needs the role admin, and cluster level 6.
     #[command(
@@ -226,7 +226,7 @@ async fn check_standby(target: &ClientTarget, force: bool) -> Result<(), Fatal> 
     }
     if let Some(successor) = health.successor.filter(|_| !force) {
         return refused(
-            &format!("the primary has handed over to cluster {}", printable(&successor.cluster_id)),
+            &format!("the primary has a successor, cluster {}", printable(&successor.cluster_id)),
             FORCE_AGAIN,
         );
     }

@@ -34,7 +34,7 @@ pub enum RestoreError {
     NotRetired { cluster_id: String },
     /// A planned promotion would be the second successor.
     #[error(
-        "the primary has handed over to cluster {successor} already; only if that one is lost, repeat with --force"
+        "the primary has a successor already, cluster {successor}; only if that one is lost, repeat with --force"
     )]
     HasSuccessor { successor: String },
     /// The file changed between the two reads.

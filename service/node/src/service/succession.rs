@@ -6,7 +6,7 @@ use holdfast_api::operating::OperatingView;
 use holdfast_api::succession::{HandoverRequest, PredecessorView, SuccessionView, SuccessorView};
 use holdfast_core::access::{Need, Requester};
 use holdfast_core::domain::{
-    Command, Ending, HandOver, Level, Predecessor, Rejection, SuccessionCommand, SuccessionRejection,
+    Command, HandOver, Level, Predecessor, Rejection, Replacement, SuccessionCommand, SuccessionRejection,
     Successor,
 };
 use holdfast_core::{NodeId, Revision};
@@ -29,8 +29,8 @@ const ADDRESS_BYTES_MAX: usize = 260;
 pub(crate) fn view_of_predecessor(predecessor: &Predecessor) -> PredecessorView {
     let mut view = PredecessorView::default();
     view.cluster_id.clone_from(&predecessor.cluster_id);
-    view.kept_sessions = predecessor.ending == Ending::Planned;
-    view.restored = predecessor.ending == Ending::Restored;
+    view.kept_sessions = predecessor.replacement == Replacement::Planned;
+    view.restored = predecessor.replacement == Replacement::Restored;
     view
 }
 
@@ -134,7 +134,7 @@ impl BackupReader<'_> {
             command: SuccessionCommand::HandOver(handover),
             is_dry_run: request.dry_run,
         };
-        let action = if request.dry_run { "check-handover" } else { "hand-over" };
+        let action = if request.dry_run { "check-handover" } else { "handover" };
         let resource = format!("clusters/{}", request.successor.cluster_id);
         let access = AccessRequest::Privileged { need: operation.need(), action, resource };
         let audited = service.authorize(caller, access).await?;

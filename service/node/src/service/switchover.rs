@@ -43,7 +43,7 @@ fn handover_failed(error: &ClientError) -> ServiceError {
         | ClientError::OutcomeUnknown { .. }
         | ClientError::Protocol { .. }
         | ClientError::InvalidRequest(_) => ServiceError::unknown(
-            format!("the primary may have handed over: {text}; repeat the request"),
+            format!("the primary may have committed the handover: {text}; repeat the request"),
             true,
         ),
     }
@@ -243,7 +243,7 @@ impl Service {
         if tokio::time::timeout(TAKEOVER_TIMEOUT, serving).await.is_err() {
             let why = self.following.view().detail.unwrap_or_else(|| "it has no leader".to_owned());
             let detail = format!(
-                "the primary has handed over, but this node does not serve yet: {why}; it keeps trying"
+                "the primary has committed the handover, but this node does not serve yet: {why}; it keeps trying"
             );
             return Err(ServiceError::unknown(detail, true));
         }

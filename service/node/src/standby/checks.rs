@@ -103,7 +103,7 @@ impl<'a> Checks<'a> {
             service.lineage().succession.successor.as_ref().filter(|named| named.api.is_none())
         {
             let why = format!(
-                "the primary has handed over to cluster {}, which this standby cannot ask; stop that first",
+                "the primary has a successor, cluster {}, which this standby cannot ask; stop that first",
                 named.cluster_id
             );
             self.add_overridable(SwitchCheck::Primary, Some(why));

@@ -12,7 +12,7 @@ use holdfast_api::client::{Client, ClientBuilder, ClientError, TlsOptions};
 use holdfast_api::operating::{OperatingChange, OperatingRequest};
 use holdfast_api::succession::{HandoverRequest, SuccessionView, SuccessorView};
 use holdfast_api::terminal::printable;
-use holdfast_core::domain::{Ending, Predecessor};
+use holdfast_core::domain::{Predecessor, Replacement};
 use tokio::time::sleep;
 
 use crate::config::{NodeConfig, StandbyConfig};
@@ -38,11 +38,9 @@ pub(crate) async fn retire_predecessors(service: Arc<Service>) {
     let mut lineage = service.raft.watch_lineage();
     let known = lineage.wait_for(|lineage| !lineage.succession.predecessors.is_empty()).await;
     let Ok(succession) = known.map(|lineage| Arc::clone(&lineage.succession)) else { return };
-    let due = succession
-        .predecessors
-        .iter()
-        .enumerate()
-        .filter(|(age, old)| !old.endpoints.is_empty() && (*age == 0 || old.ending == Ending::Forced));
+    let due = succession.predecessors.iter().enumerate().filter(|(age, old)| {
+        !old.endpoints.is_empty() && (*age == 0 || old.replacement == Replacement::Forced)
+    });
     join_all(due.map(|(age, old)| retire_predecessor(&service, old, age == 0))).await;
 }
 
@@ -53,7 +51,7 @@ async fn retire_predecessor(service: &Service, old: &Predecessor, is_last: bool)
         old,
     }));
     // Only the cluster that has taken over knows its rivals. For a later one, they would include its own source.
-    let has_rivals = is_last && old.ending == Ending::Forced;
+    let has_rivals = is_last && old.replacement == Replacement::Forced;
     let retire_all = async |fence: &Fence<'_>| {
         if has_rivals { fence.retire_with_rivals().await } else { drop(fence.retire_primary().await) }
     };
@@ -155,7 +153,7 @@ impl Fence<'_> {
             SuccessorView::new(self.service.cluster_id().unwrap_or_default(), self.service.api_node_id());
         successor.api = Some(self.service.config.api_advertised.clone());
         let mut request = HandoverRequest::new(cluster_id.to_owned(), successor);
-        request.retire = self.old.ending == Ending::Forced;
+        request.retire = self.old.replacement == Replacement::Forced;
         let rejection = match call(client, &request).await {
             Ok(()) => None,
             // It has a successor, so it is retired for good.

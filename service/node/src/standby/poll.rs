@@ -12,7 +12,7 @@ use holdfast_storage::data_dir::StandbyMarker;
 use jiff::Timestamp;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::start_over::{self, Replacement};
+use super::start_over::{self, Inheritance};
 use super::{Problem, primary, takeover};
 use crate::config::StandbyConfig;
 use crate::service::Service;
@@ -219,18 +219,18 @@ impl Follower {
             let replaced = lineage.succession.successor.as_ref().map(|it| Problem::replaced(&it.cluster_id));
             return replaced.map_or_else(|| self.check_origin(&batch.origin), Err);
         }
-        let replacement = start_over::ask(client, &own).await;
-        if replacement.is_some() && batch.has_entries() {
+        let inheritance = start_over::ask(client, &own).await;
+        if inheritance.is_some() && batch.has_entries() {
             self.check_key(&batch.origin)?;
             return self.note_successor().await;
         }
         // Only an administrator gives up writes that the successor lacks.
         let is_joining = self.service.following.progress.borrow().is_joining;
-        let may_start_over = |replacement: &Replacement| *replacement == Replacement::Complete || is_joining;
-        if let Some(replacement) = replacement.filter(may_start_over).filter(|_| !batch.continues_log()) {
+        let may_start_over = |inheritance: &Inheritance| *inheritance == Inheritance::Complete || is_joining;
+        if let Some(inheritance) = inheritance.filter(may_start_over).filter(|_| !batch.continues_log()) {
             let appending = self.service.following.appending.lock().await;
             if self.service.raft.is_standby() {
-                start_over::start_over(&self.service, replacement).await;
+                start_over::start_over(&self.service, inheritance).await;
             }
             drop(appending);
         }

@@ -77,7 +77,7 @@ impl Problem {
     pub(super) fn replaced(successor: &str) -> Self {
         Self::new(
             "replaced",
-            format_args!("it has handed over to cluster {successor}, which this standby does not follow yet"),
+            format_args!("it has a successor, cluster {successor}, which this standby does not follow yet"),
         )
     }
 

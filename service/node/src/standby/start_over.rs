@@ -21,7 +21,7 @@ const ASK_PERIOD: Duration = Duration::from_secs(1);
 
 /// The relation of the cluster at an endpoint to one that it has replaced.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Replacement {
+pub(super) enum Inheritance {
     /// It has all writes of that cluster.
     Complete,
     /// It may lack some.
@@ -29,7 +29,7 @@ pub(super) enum Replacement {
 }
 
 /// Asks whether the cluster at an endpoint has replaced the one with this id.
-pub(super) async fn ask(client: &Client, cluster_id: &str) -> Option<Replacement> {
+pub(super) async fn ask(client: &Client, cluster_id: &str) -> Option<Inheritance> {
     let view = client.succession().await.ok().filter(|answer| !answer.value.standby)?.value;
     let at = view
         .predecessors
@@ -37,23 +37,23 @@ pub(super) async fn ask(client: &Client, cluster_id: &str) -> Option<Replacement
         .take_while(|old| !old.restored)
         .position(|old| old.cluster_id == cluster_id)?;
     let is_complete = view.predecessors[..=at].iter().all(|old| old.kept_sessions);
-    Some(if is_complete { Replacement::Complete } else { Replacement::Lossy })
+    Some(if is_complete { Inheritance::Complete } else { Inheritance::Lossy })
 }
 
-async fn ask_all(config: &StandbyConfig, cluster_id: &str) -> Option<Replacement> {
+async fn ask_all(config: &StandbyConfig, cluster_id: &str) -> Option<Inheritance> {
     let ask_at = async |endpoint: &String| {
         let client = config.client_at(endpoint, ASK_TIMEOUT).map_err(drop)?;
         ask(&client, cluster_id).await.ok_or(())
     };
     let asked = select_ok(config.endpoints.iter().map(|endpoint| Box::pin(ask_at(endpoint)))).await;
-    asked.ok().map(|(replacement, _)| replacement)
+    asked.ok().map(|(inheritance, _)| inheritance)
 }
 
 /// If the cluster at `--standby-of` has replaced that of a starting member, returns whether the member's data must be kept.
 pub(crate) async fn is_replaced_member(config: &NodeConfig, data: &DataDir) -> Option<bool> {
     let cluster_id = data.cluster_id().filter(|_| !data.is_standby())?;
-    let replacement = ask_all(config.standby.as_ref()?, &cluster_id).await?;
-    let is_lossy = replacement == Replacement::Lossy;
+    let inheritance = ask_all(config.standby.as_ref()?, &cluster_id).await?;
+    let is_lossy = inheritance == Inheritance::Lossy;
     // A flag that is left from an earlier switch is no request to give writes up.
     (!is_lossy || !data.was_standby()).then_some(is_lossy)
 }
@@ -64,17 +64,17 @@ pub(crate) async fn follow_successor(service: Arc<Service>) {
         return;
     };
     loop {
-        if service.is_replaced() && ask_all(config, &cluster_id).await == Some(Replacement::Complete) {
-            return start_over(&service, Replacement::Complete).await;
+        if service.is_replaced() && ask_all(config, &cluster_id).await == Some(Inheritance::Complete) {
+            return start_over(&service, Inheritance::Complete).await;
         }
         tokio::time::sleep(ASK_PERIOD).await;
     }
 }
 
 /// Makes this node start again as a new standby.
-pub(super) async fn start_over(service: &Service, replacement: Replacement) {
+pub(super) async fn start_over(service: &Service, inheritance: Inheritance) {
     let data = Arc::clone(&service.data);
-    let is_kept = replacement == Replacement::Lossy;
+    let is_kept = inheritance == Inheritance::Lossy;
     match tokio::task::spawn_blocking(move || data.start_over(is_kept)).await {
         Ok(Ok(path)) => {
             log_start_over(&path, is_kept);
@@ -92,6 +92,6 @@ pub(crate) fn log_start_over(path: &Path, is_kept: bool) {
     if is_kept {
         tracing::warn!(%path, "this node's cluster was replaced without its last writes; keeping its data, and starting as a standby");
     } else {
-        tracing::info!(%path, "this node's cluster has handed over; starting as a standby of its successor");
+        tracing::info!(%path, "this node's cluster has a successor; starting as its standby");
     }
 }

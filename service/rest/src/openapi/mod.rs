@@ -121,6 +121,8 @@ fn described(mut schemas: Schemas) -> Map<String, Value> {
     let last_log = reference::<holdfast_api::cluster::LogPosition>(&mut schemas);
     let standby = reference::<holdfast_api::operating::StandbyView>(&mut schemas);
     let operating = reference::<holdfast_api::operating::OperatingView>(&mut schemas);
+    let predecessor = reference::<holdfast_api::succession::PredecessorView>(&mut schemas);
+    let successor = reference::<holdfast_api::succession::SuccessorView>(&mut schemas);
     let value = |schema| serde_json::to_value(schema).expect("a schema is plain data");
     let mut schemas: Map<String, Value> =
         schemas.into_iter().map(|(name, schema)| (name, value(schema))).collect();
@@ -129,6 +131,12 @@ fn described(mut schemas: Schemas) -> Map<String, Value> {
     schemas["ClusterView"]["properties"]["last_log"] = last_log;
     schemas["ClusterView"]["properties"]["operating"] = operating;
     schemas["ClusterView"]["properties"]["standby"] = standby;
+    schemas["ClusterView"]["properties"]["successor"] = successor;
+    schemas["ClusterView"]["properties"]["predecessors"] = json!({
+        "type": "array",
+        "description": "The clusters that this one has replaced, the newest first. Absent if there are none.",
+        "items": predecessor,
+    });
     schemas["ClusterView"]["properties"]["problems"] = json!({
         "type": "array",
         "description": "Problems of the members that the responding node knows of. Absent if there are none.",

@@ -50,7 +50,7 @@ fn cluster_id(store: &CheckedStore) -> String {
 
 fn predecessors(store: &CheckedStore) -> Vec<(String, bool)> {
     let all = store.view().succession().unwrap().predecessors.into_iter();
-    all.map(|old| (old.cluster_id, old.ending == crate::domain::Ending::Planned)).collect()
+    all.map(|old| (old.cluster_id, old.replacement == crate::domain::Replacement::Planned)).collect()
 }
 
 #[test]

@@ -204,7 +204,7 @@ pub(super) fn routes() -> Vec<Route> {
             .response::<SuccessionView>(200, "The succession after the request.", &[SUCCESSION_EXAMPLE]),
         Route::post("/v1/cluster/switchover", "switchOver", "Make this standby the successor of its primary")
             .about(
-                "The standby runs its checks, has its primary hand over, and then leads a new cluster at the same address. \
+                "The standby runs its checks, has its primary commit a handover, and then leads a new cluster at the same address. \
                  A failed check changes nothing. The request can be repeated after any failure, and after its success.",
             )
             .administers()

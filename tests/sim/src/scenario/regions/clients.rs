@@ -20,7 +20,7 @@ const LOCK: &str = "across-regions";
 
 /// What the applications have seen.
 #[derive(Default)]
-pub(super) struct Seen {
+pub(super) struct Observations {
     holders: RefCell<Vec<Rc<LockGuard>>>,
     last_token: Cell<u64>,
     /// The acknowledged keys that no forced switch can have lost.
@@ -35,7 +35,7 @@ pub(super) struct Seen {
 }
 
 pub(super) struct Applications {
-    pub(super) seen: Rc<Seen>,
+    pub(super) seen: Rc<Observations>,
     clients: Vec<Client>,
     _tasks: JoinSet<()>,
 }
@@ -44,7 +44,7 @@ impl Applications {
     pub(super) fn start(cluster: &'static Cluster, hosts: &[HostId]) -> Self {
         let client = || cluster.client_builder(hosts.iter().copied()).build().expect("valid endpoints");
         let clients = Vec::from_iter(std::iter::repeat_with(client).take(4));
-        let seen = Rc::new(Seen::default());
+        let seen = Rc::new(Observations::default());
         let mut tasks = JoinSet::new();
         tasks.spawn_local(write(clients[0].clone(), Rc::clone(&seen)));
         for client in &clients[1..] {
@@ -115,7 +115,7 @@ impl Applications {
     }
 }
 
-async fn write(client: Client, seen: Rc<Seen>) {
+async fn write(client: Client, seen: Rc<Observations>) {
     loop {
         let key = unique_id("regions/key");
         if client.put_config(NAMESPACE, &key, "", "text/plain", &WriteOptions::default()).await.is_ok() {
@@ -127,7 +127,7 @@ async fn write(client: Client, seen: Rc<Seen>) {
     }
 }
 
-async fn contend(cluster: &Cluster, client: Client, seen: Rc<Seen>) {
+async fn contend(cluster: &Cluster, client: Client, seen: Rc<Observations>) {
     loop {
         sleep(random_ms(0..500)).await;
         let request = client.lock(NAMESPACE, LOCK).ttl(secs(pick(&[6, 15, 25]))).wait(secs(10));
@@ -158,7 +158,7 @@ async fn contend(cluster: &Cluster, client: Client, seen: Rc<Seen>) {
 }
 
 /// Checks that no cluster serves a newcomer after a later one has served.
-async fn probe(cluster: &Cluster, host: HostId, seen: Rc<Seen>) {
+async fn probe(cluster: &Cluster, host: HostId, seen: Rc<Observations>) {
     loop {
         sleep(random_ms(200..800)).await;
         let sent = os::now();

@@ -100,10 +100,10 @@ async fn a_restore_in_the_old_region_never_replaces_the_successor() -> Result<()
     ensure!(
         refusal(&shell, 4, &["recover", "--data-dir", &dir, "--cluster-id", &old_id])
             .await?
-            .contains("has handed over")
+            .contains("has a successor")
     );
     let restore = ["restore", &file, "--data-dir", &dir, "--force", "--quiet-period=auto"];
-    ensure!(refusal(&shell, 4, &restore).await?.contains("has handed over"));
+    ensure!(refusal(&shell, 4, &restore).await?.contains("has a successor"));
     run(&shell, &[&restore[..], &["--yes"]].concat()).await?;
     old.node_mut(0).start()?;
     put(&client(&old)?, "key", "drill").await?;

@@ -49,7 +49,7 @@ pub(super) async fn wait_ended(node: &Cluster, index: usize) -> Result<()> {
     let ended =
         poll("the node to end its service", TIMEOUT, async || match node.http().get(&health).send().await {
             Ok(response) if response.status() == 503 => match response.text().await {
-                Ok(text) if text.contains("handed over") => Polled::Ready(()),
+                Ok(text) if text.contains("has a successor") => Polled::Ready(()),
                 other => Polled::NotYet(format!("{other:?}")),
             },
             other => Polled::NotYet(format!("{other:?}")),
