@@ -25,6 +25,8 @@ mod restore_test;
 mod unpack;
 mod verify;
 
+pub use holdfast_storage::data_dir::AwaitedHandover;
+
 pub use error::RestoreError;
 pub use etcd::EtcdSummary;
 pub use format::{FORMAT, Manifest, StandbyOrigin, hex};

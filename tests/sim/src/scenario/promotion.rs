@@ -6,11 +6,15 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use holdfast_api::client::{Client, LockGuard, WriteOptions};
+use holdfast_api::cluster::NodeId;
 use holdfast_api::operating::{OperatingChange, OperatingRequest};
 use holdfast_api::query::{Consistency, ReadQuery, SnapshotQuery};
+use holdfast_api::succession::{HandoverRequest, SuccessorView};
 use holdfast_core::domain::RestoreKind;
 use holdfast_core::{NamespaceName, Revision};
-use holdfast_node::backup::{Manifest, Promotion, QuietPeriod, RestoreEncryption, RestoreRequest};
+use holdfast_node::backup::{
+    AwaitedHandover, Manifest, Promotion, QuietPeriod, RestoreEncryption, RestoreRequest,
+};
 use rand::random_bool;
 use serde_json::json;
 use tokio::time::sleep;
@@ -180,7 +184,15 @@ async fn promote(standby: &Client, data_dir: &Path, primary: Primary) -> Result<
     while let Some(chunk) = backup.chunk().await? {
         promotion.push(&chunk)?;
     }
-    Ok(promotion.finish()?.backup.context("a promotion reads a backup")?.manifest)
+    let promoted = promotion.finish()?;
+    if let Some(awaited) = AwaitedHandover::of(data_dir)? {
+        let successor = SuccessorView::new(promoted.cluster_id, NodeId(promoted.node_id.as_u64()));
+        let mut handover = HandoverRequest::new(awaited.cluster_id, successor);
+        handover.revision = Some(awaited.revision);
+        eventually("the handover", secs(50), async || Ok(standby.hand_over(&handover).await?)).await;
+        AwaitedHandover::confirm(data_dir)?;
+    }
+    Ok(promoted.backup.context("a promotion reads a backup")?.manifest)
 }
 
 async fn check_writes(new: &Client, manifest: &Manifest, primary: Primary, written: Vec<(String, Duration)>) {

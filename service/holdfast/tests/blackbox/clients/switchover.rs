@@ -130,7 +130,7 @@ async fn claimants(client: &Client) -> Result<Vec<String>> {
         found.extend(lock.holders.iter().map(|it| format!("{name}: {} {}", it.claim, it.fencing_token)));
         found.extend(lock.queue.iter().map(|it| format!("{name}: {}", it.claim)));
     }
-    for (namespace, prefix) in [(NAMESPACE, "job/"), ("zookeeper", "job/")] {
+    for (namespace, prefix) in [(NAMESPACE, "job/"), ("zookeeper", "/job/")] {
         let query = ListQuery { prefix: Some(prefix.to_owned()), ..ListQuery::default() };
         let keys = client.list_config(namespace, &query).await?.value.items;
         found.extend(keys.iter().map(|it| format!("{namespace}: {} {}", it.key, it.create_revision)));
@@ -211,12 +211,12 @@ async fn all_holders_and_waiters_outlast_a_switch_there_and_back() -> Result<()>
             tokio::time::sleep(Duration::from_millis(DEFAULT_TTL_MS + 1_000)).await;
             let after = claimants(&admin).await?;
             ensure!(after == before, "after the switch {way}: {after:#?}, and before: {before:#?}");
-            let args = options(&from_afar(&active, &mut links).await?).args;
-            for index in 0..passive.nodes().len() {
-                passive.node_mut(index).set_args(args.clone());
-                passive.node_mut(index).restart()?;
-            }
             if way == "there" {
+                let args = options(&from_afar(&active, &mut links).await?).args;
+                for index in 0..passive.nodes().len() {
+                    passive.node_mut(index).set_args(args.clone());
+                    passive.node_mut(index).restart()?;
+                }
                 wait_following(&passive).await?;
             }
         }

@@ -109,7 +109,7 @@ async fn a_holder_a_queue_a_watch_and_an_etcd_lease_survive_a_switch_there_and_b
     watch.next().await?;
     let first_id = cluster_id(&client(&active)?).await?;
 
-    for _ in ["there", "back"] {
+    for way in ["there", "back"] {
         wait_all_caught_up(&passive).await?;
         let before = put(&application, "key", "before").await?;
         let text = run(&Shell::without_endpoint()?, &switchover(&passive.endpoints(), &[])).await?;
@@ -135,7 +135,8 @@ async fn a_holder_a_queue_a_watch_and_an_etcd_lease_survive_a_switch_there_and_b
             .await?;
         ensure!(renewals.next().await?.ttl == 120);
 
-        for index in 0..3 {
+        // On the way back, the nodes have that flag already, and become standbys by themselves.
+        for index in (0..3).filter(|_| way == "there") {
             wait_ended(&passive, index).await?;
             passive.node_mut(index).set_args(following(&active));
             passive.node_mut(index).restart()?;
@@ -147,6 +148,7 @@ async fn a_holder_a_queue_a_watch_and_an_etcd_lease_survive_a_switch_there_and_b
         );
     }
 
+    wait_all_caught_up(&passive).await?;
     let mut holder = lock;
     for waiter in waiters {
         let token = holder.fencing_token();
