@@ -213,6 +213,10 @@ fn set_out_of_range(sample: &mut SampleRequest<'_>) {
         set_json(sample, &body);
     } else if path.ends_with("/retention") {
         set_json(sample, &json!({ "versions": 0 }));
+    } else if path.ends_with("/cluster/state") {
+        set_json(sample, &json!({ "cluster_id": "a", "change": "limit-ttl", "max_ttl_ms": 1 }));
+    } else if path.ends_with("/cluster/switchover") {
+        set_json(sample, &json!({ "force": true, "quiet_ms": FUTURE }));
     } else {
         set_json(sample, &json!({ "ttl_ms": 1 }));
     }
