@@ -34,6 +34,8 @@ pub const TERM: &str = "Term";
 
 /// Internal request header: the API address of the standby that asks for the log.
 pub const STANDBY_ADDRESS: &str = "Standby-Address";
+/// Internal request header: an entry of that standby's history, which its primary must have too.
+pub const STANDBY_MILESTONE: &str = "Standby-Milestone";
 
 /// Request header: the id of the last event received. The stream resumes after that event.
 pub const LAST_EVENT_ID: &str = "Last-Event-ID";

@@ -49,6 +49,7 @@ pub use handle::{Handle, ProposeError, ReadError};
 pub use health::HealthProblem;
 pub use membership::MembershipError;
 pub use membership::level::{LevelReport, LevelUnsupported, supported_level};
+pub use milestones::Milestone;
 pub use replication::forward::{ForwardError, ForwardHandler};
 pub use replication::pacing::Pacer;
 pub use replication::peers::RaftPeers;

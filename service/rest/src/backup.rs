@@ -41,7 +41,9 @@ pub(crate) async fn log(State(app): State<Arc<App>>, request: Request) -> Result
     let query: LogQuery = read::query(&context)?;
     let after = query.after.as_deref().and_then(EntryId::parse);
     let after = after.ok_or_else(|| invalid("`after` must be the ID of an entry, as TERM-LEADER-INDEX"))?;
-    let batch = reader.log_after(standby(&query)?, context.header(header::STANDBY_ADDRESS)?, after).await?;
+    let address = context.header(header::STANDBY_ADDRESS)?;
+    let milestone = context.header(header::STANDBY_MILESTONE)?;
+    let batch = reader.log_after(standby(&query)?, address, after, milestone).await?;
     Ok(binary(Body::from(batch.value), header::LOG_BATCH, batch.revision))
 }
 

@@ -60,21 +60,21 @@ impl Client {
         standby: NodeId,
         after: Option<&str>,
     ) -> Result<Answer<Backup>, ClientError> {
-        self.follow_log_from(standby, None, after).await
+        self.follow_log_with(standby, &[], after).await
     }
 
-    /// Like [`Self::follow_log`], for a standby that names its API address.
+    /// Like [`Self::follow_log`], with the headers in which a standby describes itself. It leaves out a value that is invalid.
     #[doc(hidden)]
-    pub async fn follow_log_from(
+    pub async fn follow_log_with(
         &self,
         standby: NodeId,
-        address: Option<&str>,
+        headers: &[(&'static str, Option<&str>)],
         after: Option<&str>,
     ) -> Result<Answer<Backup>, ClientError> {
-        let address = address.and_then(|address| address.parse().ok());
-        let headers = HeaderMap::from_iter(
-            address.map(|address| (super::header_name(crate::header::STANDBY_ADDRESS), address)),
-        );
+        let valid = |(name, value): &(&'static str, Option<&str>)| {
+            Some((super::header_name(name), (*value)?.parse().ok()?))
+        };
+        let headers = HeaderMap::from_iter(headers.iter().filter_map(valid));
         let path_and_query = match after {
             Some(after) => format!("{}?standby={standby}&after={after}", path::CLUSTER_LOG),
             None => format!("{}?standby={standby}", path::CLUSTER_LOG_BASE),

@@ -38,6 +38,8 @@ pub struct Lineage {
     pub member: NodeId,
     /// Another cluster that it replaces, besides that of the backup.
     pub also_replaces: Option<String>,
+    /// The API URLs of the old cluster, if the copy is a standby's that is promoted by force. The new cluster retires it there.
+    pub followed_at: Vec<String>,
 }
 
 /// The place from which the next step of a restore can continue, without a scan over the rows that it has deleted.
@@ -99,16 +101,23 @@ impl<T: Tables> Entry<'_, '_, T> {
         progress: &mut RestoreProgress,
     ) -> Result<bool, Fault> {
         let keeps_sessions = kind == RestoreKind::Switchover;
-        let replacement = if keeps_sessions { Replacement::Planned } else { Replacement::Restored };
-        self.rename_cluster(&lineage.cluster_id, replacement, &[], lineage.also_replaces.as_deref())?;
+        let replacement = match (keeps_sessions, lineage.followed_at.is_empty()) {
+            (true, _) => Replacement::Planned,
+            (false, false) => Replacement::Forced,
+            (false, true) => Replacement::Restored,
+        };
+        let Lineage { cluster_id, followed_at, also_replaces, .. } = lineage;
+        self.rename_cluster(cluster_id, replacement, followed_at, also_replaces.as_deref())?;
+        if !keeps_sessions && self.meta.revision < lineage.revision {
+            self.inherit_revisions()?;
+        }
         self.meta.history_id = lineage.history_id;
         self.meta.revision = lineage.revision;
 
         let more = if keeps_sessions {
             self.drop_restored_access(kind)
         } else {
-            // The old store's writes after the backup are missing, so earlier revisions can be neither
-            // watched nor listed.
+            // The old store's writes after the backup are missing, so no earlier revision can be watched.
             self.meta.compacted_revision = lineage.revision;
             self.end_all(kind, progress)?
         };

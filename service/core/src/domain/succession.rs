@@ -8,6 +8,7 @@
 //! A forced takeover has no handover before it. It ends all sessions, as a restore does, and the handover follows as soon as
 //! the old cluster can be reached.
 
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -33,6 +34,8 @@ pub struct Succession {
     pub standbys: Vec<KnownStandby>,
     /// The limit of a new session's TTL plus lock delay.
     pub lease_ms_max: Option<u64>,
+    /// The revisions that each restored copy could read, the newest first. The ones between them belong to lost writes.
+    pub inherited: Vec<RangeInclusive<Revision>>,
 }
 
 /// A cluster that was replaced.
@@ -228,6 +231,7 @@ impl<T: Tables> Entry<'_, '_, T> {
                 revision: revision.max(self.meta.revision.next()),
                 member: *node,
                 also_replaces: None,
+                followed_at: Vec::new(),
             };
             let mut progress = RestoreProgress::default();
             while self.restore_step(RestoreKind::Recovery, &lineage, &mut progress)? {
@@ -281,6 +285,18 @@ impl<T: Tables> Entry<'_, '_, T> {
                 replacement,
                 endpoints: endpoints.to_vec(),
             });
+        })
+    }
+
+    /// Records the revisions of a copy that is about to begin a new history.
+    pub(crate) fn inherit_revisions(&mut self) -> Result<(), Fault> {
+        if self.meta.level < Level::SUCCESSION {
+            return Ok(());
+        }
+        let revisions = self.meta.compacted_revision..=self.meta.revision;
+        self.change_succession(|succession| {
+            succession.inherited.insert(0, revisions);
+            succession.inherited.truncate(PREDECESSORS_MAX);
         })
     }
 

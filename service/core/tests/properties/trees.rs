@@ -43,7 +43,14 @@ fn a_restore_leaves_a_whole_tree_without_sessions() {
         let member = NodeId::new(5).unwrap();
         crate::restore::restore(
             &mut replica,
-            &Lineage { also_replaces: None, cluster_id: "new".to_owned(), history_id: 7, revision, member },
+            &Lineage {
+                also_replaces: None,
+                followed_at: Vec::new(),
+                cluster_id: "new".to_owned(),
+                history_id: 7,
+                revision,
+                member,
+            },
         )
         .unwrap();
         assert_eq!(invariants::check(&replica.tables), [], "seed {seed}");

@@ -167,6 +167,9 @@ pub struct Manifest {
 pub struct StandbyOrigin {
     /// The backup has every write that was acknowledged before this time. Absent if the standby has never caught up.
     pub complete_as_of: Option<String>,
+    /// The API URLs of its primary. 0.3.0 names none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) endpoints: Vec<String>,
 }
 
 impl Manifest {

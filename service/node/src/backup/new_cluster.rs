@@ -141,6 +141,8 @@ pub(super) struct NewCluster<'a> {
     /// The cluster of the data that the directory replaces.
     replaced_cluster: Option<String>,
     pub(super) replaced_leases: ReplacedLeases,
+    /// As [`Lineage::followed_at`].
+    pub(super) followed_at: Vec<String>,
 }
 
 impl<'a> NewCluster<'a> {
@@ -166,6 +168,7 @@ impl<'a> NewCluster<'a> {
             cluster_id,
             replaced_cluster,
             replaced_leases: ReplacedLeases::None,
+            followed_at: Vec::new(),
         })
     }
 
@@ -183,6 +186,7 @@ impl<'a> NewCluster<'a> {
             revision: self.request.first_revision(last, taken)?,
             member: self.identity.node_id,
             also_replaces: self.replaced_cluster.clone(),
+            followed_at: self.followed_at.clone(),
         })
     }
 

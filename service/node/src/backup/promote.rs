@@ -40,9 +40,7 @@ impl<'a> Promotion<'a> {
 
 fn begin<'a>(request: &'a RestoreRequest<'a>, manifest: &Manifest) -> Result<NewCluster<'a>, RestoreError> {
     manifest.check_readable()?;
-    if manifest.standby.is_none() {
-        return Err(RestoreError::NoStandby);
-    }
+    let standby = manifest.standby.as_ref().ok_or(RestoreError::NoStandby)?;
     if let Some(successor) = manifest.successor.as_ref().filter(|_| request.kind == RestoreKind::Switchover) {
         return Err(RestoreError::HasSuccessor { successor: successor.cluster_id.clone() });
     }
@@ -54,5 +52,9 @@ fn begin<'a>(request: &'a RestoreRequest<'a>, manifest: &Manifest) -> Result<New
             None => RestoreError::NotRetired { cluster_id: manifest.cluster_id.clone() },
         });
     }
-    NewCluster::begin(request, manifest.encrypted_at_rest)
+    let mut new = NewCluster::begin(request, manifest.encrypted_at_rest)?;
+    if request.kind != RestoreKind::Switchover {
+        new.followed_at.clone_from(&standby.endpoints);
+    }
+    Ok(new)
 }

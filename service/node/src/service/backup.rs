@@ -230,7 +230,10 @@ fn pack<P>(
 ) -> std::result::Result<(), ReadError> {
     let send = |part| send_part(service, parts, part);
     // This is read first, so that the state is at least as new.
-    let standby = service.standby_view().map(|view| StandbyOrigin { complete_as_of: view.complete_as_of });
+    let standby = service.standby_view().map(|view| StandbyOrigin {
+        complete_as_of: view.complete_as_of,
+        endpoints: crate::standby::primary_endpoints(service),
+    });
     service.raft.export(|export| {
         let Some(mut manifest) = Manifest::of(export, service.node_id, stale) else { return Ok(()) };
         manifest.encrypted_at_rest |= standby.is_some() && service.data.keys().has_file();

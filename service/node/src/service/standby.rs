@@ -7,7 +7,7 @@ use holdfast_api::cluster::NodeId as ApiNodeId;
 use holdfast_api::operating::StandbyView;
 use holdfast_core::NodeId;
 use holdfast_core::domain::{Command, SuccessionCommand};
-use holdfast_raft::EntryId;
+use holdfast_raft::{EntryId, Milestone};
 
 use crate::service::backup::backup_request;
 use crate::service::status::api_id;
@@ -64,6 +64,7 @@ impl BackupReader<'_> {
         standby: NodeId,
         api: Option<&str>,
         after: EntryId,
+        milestone: Option<&str>,
     ) -> Result<Revised<Bytes>> {
         let Self { service, caller } = self;
         service.check_is_member()?;
@@ -86,8 +87,11 @@ impl BackupReader<'_> {
         }
 
         let raft = service.raft.clone();
-        let read =
-            move || raft.log_after(standby, after, confirmed).map(|batch| batch.map(|batch| batch.encode()));
+        let milestone = milestone.and_then(Milestone::parse);
+        let read = move || {
+            raft.log_after(standby, after, milestone, confirmed)
+                .map(|batch| batch.map(|batch| batch.encode()))
+        };
         let batch = tokio::task::spawn_blocking(read).await.map_err(|_| ServiceError::shutting_down())??;
         // The batch must have no entry from after a revocation of the caller.
         service.recheck(&caller.authenticated)?;

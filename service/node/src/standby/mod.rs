@@ -31,7 +31,9 @@ use tokio_util::sync::CancellationToken;
 pub(crate) use self::checks::Checks;
 pub(crate) use self::fence::retire_predecessors;
 pub(crate) use self::poll::follow;
-pub(crate) use self::primary::{find_promoted_standby, primary_client, serving_endpoints, standbys_ahead};
+pub(crate) use self::primary::{
+    find_promoted_standby, primary_client, primary_endpoints, serving_endpoints, standbys_ahead,
+};
 use self::problem::Problem;
 pub(crate) use self::start_over::{follow_successor, is_replaced_member, log_start_over};
 pub(crate) use self::takeover::{become_member, take_over};

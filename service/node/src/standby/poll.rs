@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use holdfast_api::client::Client;
+use holdfast_api::header;
 use holdfast_raft::{EntryId, Followed, LogBatch, Origin};
 use holdfast_runtime::seeded_bugs::{SeededBug, active};
 use holdfast_storage::data_dir::StandbyMarker;
@@ -197,9 +198,13 @@ impl Follower {
     }
 
     async fn download(&self, client: &Client, last: EntryId) -> Result<Bytes, Problem> {
-        let address = Some(self.service.config.api_advertised.as_str());
+        let milestone = self.service.raft.last_milestone().map(|milestone| milestone.to_string());
+        let headers = [
+            (header::STANDBY_ADDRESS, Some(self.service.config.api_advertised.as_str())),
+            (header::STANDBY_MILESTONE, milestone.as_deref()),
+        ];
         let response =
-            client.follow_log_from(self.service.api_node_id(), address, Some(&last.to_string())).await;
+            client.follow_log_with(self.service.api_node_id(), &headers, Some(&last.to_string())).await;
         let mut response = response.map_err(|error| Problem::of_request(&error))?.value;
         let mut body = BytesMut::new();
         while let Some(chunk) = response.chunk().await.map_err(|error| Problem::of_transfer(&error))? {

@@ -59,9 +59,14 @@ pub(super) fn endpoints(service: &Service, config: &StandbyConfig) -> Vec<String
 }
 
 /// Returns [`endpoints`], and those of all members of the primary. A forced switch must reach any that still serves.
-pub(super) fn all_endpoints(service: &Service, config: &StandbyConfig) -> BTreeSet<String> {
+fn all_endpoints(service: &Service, config: &StandbyConfig) -> BTreeSet<String> {
     let members = service.raft.followed_members().into_values().map(|member| config.url_of(&member.api));
     endpoints(service, config).into_iter().chain(members).collect()
+}
+
+/// Returns the endpoints at which a successor must retire this standby's primary.
+pub(crate) fn primary_endpoints(service: &Service) -> Vec<String> {
+    service.config.standby.iter().flat_map(|config| all_endpoints(service, config)).collect()
 }
 
 /// Returns a client for the primary, which begins with the member that this standby follows.

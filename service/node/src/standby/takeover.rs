@@ -10,8 +10,7 @@ use std::time::Duration;
 use holdfast_core::domain::{NewHistory, TakeOver};
 use holdfast_runtime::seeded_bugs::{SeededBug, active};
 
-use super::primary::all_endpoints;
-use super::{Appending, Problem};
+use super::{Appending, Problem, primary_endpoints};
 use crate::ports::MemberListeners;
 use crate::service::Service;
 
@@ -59,7 +58,7 @@ pub(crate) async fn take_over(
     let listeners = bind(service)?;
     let began = service.following.progress.borrow().switch_began;
     let is_prompt = began.is_some_and(|began| began.elapsed() < PROMPT_TAKEOVER_MAX);
-    let endpoints = service.config.standby.iter().flat_map(|config| all_endpoints(service, config)).collect();
+    let endpoints = primary_endpoints(service);
     let takeover =
         TakeOver { cluster_id, node: service.node_id, key: service.data.keys().first(), forced, endpoints };
     service.raft.take_over(takeover, service.config.member()).await.map_err(failed)?;

@@ -212,7 +212,9 @@ impl RaftPeers {
             StateDb::open_checkpoint(&files).ok()?.unlock(data.keys()).ok()?.get(&MILESTONES_KEY).ok()?
         };
         let Milestones(earlier) = Milestones::of(tokio::task::spawn_blocking(read).await?);
-        self.handle.check_leader_log(vote, earlier.into_iter().chain(meta.last_log_id)).await?;
+        self.handle
+            .check_leader_log(vote, earlier.into_iter().map(|it| it.id).chain(meta.last_log_id))
+            .await?;
         let last = meta.last_log_id.map_or(0, |id| id.index());
         let is_for_rebuild = self.handle.consistency().rebuilds.take_expectation();
         if is_for_rebuild && self.handle.status().leading.is_some() {

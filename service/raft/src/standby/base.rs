@@ -71,8 +71,10 @@ impl Handle {
     /// # Errors
     /// The base is damaged, or older than this node's state. That state then stays.
     pub async fn install_base(&self, base: BaseState, position: Position) -> io::Result<Followed> {
-        let milestones = Milestones::of(position.milestones.clone());
-        if self.last_log_id().is_some_and(|own| milestones.exclude(own)) {
+        let theirs = Milestones::of(position.milestones.clone());
+        if self.last_log_id().is_some_and(|own| theirs.exclude_id(own))
+            || self.last_milestone().is_some_and(|own| theirs.exclude(&own))
+        {
             return Ok(Followed::Diverged);
         }
         let completing =

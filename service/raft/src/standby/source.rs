@@ -8,7 +8,7 @@ use tokio::time::Instant;
 use super::batch::{Continuation, LogBatch, Origin};
 use crate::snapshots::catch_up_tracker::CatchUpTracker;
 use crate::types::{AppendEntriesRequest, LogId, Vote};
-use crate::{EntryId, Handle, ReadError};
+use crate::{EntryId, Handle, Milestone, ReadError};
 
 impl Handle {
     fn catch_up_tracker(&self) -> &CatchUpTracker {
@@ -26,11 +26,18 @@ impl Handle {
         &self,
         standby: NodeId,
         after: EntryId,
+        milestone: Option<Milestone>,
         confirmed: Option<u64>,
     ) -> Result<Option<LogBatch>, ReadError> {
         let applied = self.applied().index.unwrap_or(0);
         let continuation = self.continuation(after.log_id(), applied, confirmed);
-        let continuation = continuation.map_err(|error| ReadError::Failed { reason: error.to_string() })?;
+        let mut continuation =
+            continuation.map_err(|error| ReadError::Failed { reason: error.to_string() })?;
+        if let Some(theirs) = milestone
+            && self.milestones()?.exclude(&theirs)
+        {
+            continuation = Continuation::Diverged;
+        }
         let has_more = match &continuation {
             Continuation::Entries(request) => {
                 request.entries.last().is_some_and(|last| last.log_id.index < applied)

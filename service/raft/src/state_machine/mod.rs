@@ -34,7 +34,7 @@ use crate::codec;
 use crate::counters::RaftCounters;
 use crate::health::hash_tracker::{HASH_KEY, HashTracker, StoredHash};
 use crate::membership::level::supported_level;
-use crate::milestones::{MILESTONES_KEY, Milestones};
+use crate::milestones::{MILESTONES_KEY, Milestone, Milestones};
 use crate::probe::{self, RaftStep};
 use crate::replication::log_store::LogStore;
 use crate::replication::pacing::ApplyLoad;
@@ -334,7 +334,7 @@ impl StateMachine {
         let mut background_since = None;
         let mut changes_releases = false;
         let mut begins_history = false;
-        let mut has_new_leader = false;
+        let mut has_new_milestone = false;
 
         // A deletion of recent versions must begin a batch, so that the view that is kept for it has all earlier entries.
         while batch.bytes() < APPLY_BYTES_MAX
@@ -343,6 +343,11 @@ impl StateMachine {
             && let Some(DecodedEntry { entry: (entry, responder), proposal }) = entries.next()
         {
             probe::report(|| RaftStep::Committed(probe::summary(&entry)));
+            let command = match (&entry.payload, &proposal) {
+                (Payload::Normal(bytes), Some(proposal)) => Some((proposal.time, bytes.0.len())),
+                _ => None,
+            };
+            has_new_milestone |= self.milestones.record(Milestone::new(entry.log_id, command));
             let response = match (entry.payload, proposal) {
                 (Payload::Membership(membership), _) => {
                     let members: BTreeSet<NodeId> = membership.nodes().map(|(node, _)| *node).collect();
@@ -378,7 +383,6 @@ impl StateMachine {
                 }
             };
             self.last_applied = Some(entry.log_id);
-            has_new_leader |= self.milestones.record(entry.log_id);
             responses.extend(responder.map(|responder| (responder, response)));
         }
 
@@ -400,7 +404,7 @@ impl StateMachine {
             (HASH_KEY, codec::encode(&HASH_KEY, &self.hash)),
         ];
         let milestones =
-            has_new_leader.then(|| (MILESTONES_KEY, codec::encode(&MILESTONES_KEY, &self.milestones)));
+            has_new_milestone.then(|| (MILESTONES_KEY, codec::encode(&MILESTONES_KEY, &self.milestones)));
         let own = own.into_iter().chain(milestones);
         self.publish_policy();
         if bytes < INGEST_BYTES_MIN {

@@ -63,9 +63,12 @@ impl<T: Tables> View<'_, T> {
         if meta.level < Level::HISTORY {
             return Ok(meta.compacted_revision);
         }
-        let own: Option<Revision> =
-            record::read(self.tables(), Table::Compacted, &key::namespace(namespace))?;
-        Ok(own.unwrap_or_default().max(meta.compacted_revision))
+        Ok(self.trimmed_revision(namespace)?.max(meta.compacted_revision))
+    }
+
+    /// Returns the part of [`Self::compacted_revision`] that is the namespace's own.
+    fn trimmed_revision(&self, namespace: &NamespaceName) -> Result<Revision, Fault> {
+        Ok(record::read(self.tables(), Table::Compacted, &key::namespace(namespace))?.unwrap_or_default())
     }
 
     /// Returns the highest compacted revision of any namespace.
@@ -97,10 +100,15 @@ impl<T: Tables> View<'_, T> {
         }
         let mut oldest = self.compacted_revision(namespace)?;
         if from < oldest && meta.level >= Level::HISTORY {
+            // A restore raises the store's compacted revision, but keeps the versions of its copy.
+            let is_inherited = from < meta.compacted_revision
+                && self.succession()?.inherited.iter().any(|revisions| revisions.contains(&from));
+            let of_store = if is_inherited { Revision::ZERO } else { meta.compacted_revision };
+            oldest = self.trimmed_revision(namespace)?.max(of_store);
             // Each enclosing folder gives an upper bound, which a hash collision can only raise. So the lowest one is safe.
             for row in folder_rows(namespace, prefix.as_bytes()) {
                 let own: Option<Revision> = record::read(self.tables(), Table::CompactedFolder, &row)?;
-                oldest = oldest.min(own.unwrap_or_default().max(meta.compacted_revision));
+                oldest = oldest.min(own.unwrap_or_default().max(of_store));
             }
         }
         Ok(if from < oldest { Err(Rejection::RevisionCompacted { oldest }) } else { Ok(()) })
@@ -284,7 +292,13 @@ impl<T: Tables> Entry<'_, '_, T> {
                 self.rows.put(Table::CompactedFolder, row.clone(), revision);
             }
         }
-        if self.view().compacted_revision(namespace)? < trimmed.compacted {
+        // A trim of inherited revisions counts too, although the store's compacted revision is above them.
+        let before = if self.succession.inherited.is_empty() {
+            self.view().compacted_revision(namespace)?
+        } else {
+            self.view().trimmed_revision(namespace)?
+        };
+        if before < trimmed.compacted {
             self.rows.put(Table::Compacted, key::namespace(namespace), &trimmed.compacted);
             // Clients of etcd watch from the revision that they just read.
             if trimmed.compacted == self.meta.revision {

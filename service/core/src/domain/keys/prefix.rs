@@ -294,7 +294,8 @@ impl<T: Tables> View<'_, T> {
             KeyRange::at_or_after(key::revision_prefix(Revision::new(since.as_u64().saturating_add(1))));
         let rows = self.changes(&range, PREFIX_SCAN_MAX + 1)?;
         plan.rows_scanned += rows.len() as u64;
-        if rows.len() <= PREFIX_SCAN_MAX {
+        // The changes from before a restore are deleted.
+        if rows.len() <= PREFIX_SCAN_MAX && self.current_meta()?.compacted_revision <= since {
             for (row, _) in rows {
                 let mut reader = KeyReader::new(Table::ConfigChange, &row);
                 reader.revision()?;

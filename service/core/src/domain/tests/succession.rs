@@ -1,19 +1,24 @@
 //! Handovers, takeovers, and the limit of leases.
 
 use super::golden_level_4::assert_pinned;
+use super::prefixes::rollback;
 use super::restore::restore_as;
-use super::{CheckedStore, create, create_delayed, grants, id, put, queue, release, rev, try_lock, try_own};
-use crate::NodeId;
+use super::retention::delete;
+use super::{
+    CheckedStore, config_key, create, create_delayed, default_ns, grants, id, put, queue, release, rev,
+    try_lock, try_own,
+};
 use crate::domain::{
-    Command, HandOver, NewHistory, OperatingCommand, Rejection, RestoreKind, SessionSpec, SessionState,
-    SuccessionCommand, SuccessionRejection, Successor, TakeOver,
+    Command, Compact, HandOver, HistoryCommand, NewHistory, OperatingCommand, Rejection, RestoreKind,
+    SessionSpec, SessionState, SuccessionCommand, SuccessionRejection, Successor, TakeOver, Trim,
 };
 use crate::limits::{EXPIRE_SESSIONS_MAX, KEY_TTL_SESSION_NAME};
+use crate::{LogTime, NodeId, Revision};
 
 const RETIRE: Command = Command::Operate(OperatingCommand::Retire);
 const RESUME: Command = Command::Operate(OperatingCommand::Resume);
 const FORCED: Option<NewHistory> =
-    Some(NewHistory { history_id: 9, revision: crate::Revision::new(90_000), quiet_ms: 5_000 });
+    Some(NewHistory { history_id: 9, revision: Revision::new(90_000), quiet_ms: 5_000 });
 
 fn node(id: u64) -> NodeId {
     NodeId::new(id).unwrap()
@@ -150,4 +155,47 @@ fn the_limit_of_leases_counts_the_lock_delay_but_not_a_key_that_only_expires() {
     store.outcome(Command::CreateSession { id: id("key"), spec: of_key }).unwrap();
     assert_eq!(store.view().longest_session().unwrap().unwrap().0, id("a"));
     store.apply_all([limit(None), create_delayed("b", 1)]);
+}
+
+/// Returns a store of this level whose prefix `app/` has changed after the returned revision.
+fn with_changed_prefix() -> (CheckedStore, Revision) {
+    let mut store = CheckedStore::founded();
+    store.apply_all([limit(None), put("app/a", "one"), put("app/b", "one")]);
+    let good = store.view().meta().unwrap().revision;
+    store.apply_all([put("app/a", "two"), delete("app/b"), put("app/c", "two")]);
+    (store, good)
+}
+
+#[test]
+fn a_prefix_is_rolled_back_across_restores_but_not_to_a_lost_revision() {
+    let (mut store, good) = with_changed_prefix();
+    let last = store.view().meta().unwrap().revision;
+    restore_as(&mut store, RestoreKind::Backup);
+    store.apply_all([put("app/d", "three"), take_over("eu", 8, FORCED)]);
+    let compact = Compact { superseded_before: LogTime::default(), history_bytes: u64::MAX, rows: 100 };
+    store.outcome(Command::Compact(compact)).unwrap();
+
+    let lost = store.refusal(rollback("app/", last.next()));
+    assert_eq!(lost, Rejection::RevisionCompacted { oldest: rev(90_000) });
+    store.outcome(rollback("app/", good)).unwrap();
+    let now = store.view().meta().unwrap().revision;
+    assert_eq!(store.view().config_diff(&default_ns(), "app/", [good, now], None, 10).unwrap().items, []);
+    let undone = store.view().config_diff(&default_ns(), "app/", [rev(90_000), now], None, 10).unwrap();
+    assert_eq!(undone.items.len(), 4);
+}
+
+#[test]
+fn a_trim_after_a_restore_compacts_the_inherited_revisions() {
+    let (mut store, good) = with_changed_prefix();
+    restore_as(&mut store, RestoreKind::Backup);
+    let keys = [(config_key("app/a"), good.next())].into();
+    let trim = Trim { namespace: default_ns(), keys, keep: 1, generation: 0 };
+    store.outcome(Command::History(HistoryCommand::Trim(trim))).unwrap();
+    for prefix in ["", "app/"] {
+        assert_eq!(
+            store.refusal(rollback(prefix, good)),
+            Rejection::RevisionCompacted { oldest: good.next() }
+        );
+    }
+    store.outcome(rollback("app/", good.next())).unwrap();
 }

@@ -10,7 +10,7 @@ use super::sessions::SessionEnd;
 impl Model {
     /// Makes the store the beginning of another history.
     pub fn restore(&mut self, lineage: &Lineage) {
-        let Lineage { cluster_id, history_id, revision, member, also_replaces: _ } = lineage;
+        let Lineage { cluster_id, history_id, revision, member, .. } = lineage;
         self.identity = Some((cluster_id.clone(), *history_id));
         self.revision = *revision;
         let mut told_to_nobody = Vec::new();

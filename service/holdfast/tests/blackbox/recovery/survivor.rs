@@ -77,6 +77,8 @@ async fn a_recovery_is_refused_while_a_majority_of_the_old_voters_runs() -> Resu
     }
     run(&shell, &[&recover[..], &["--force"]].concat()).await?;
 
+    // At its old address, the others would find the new cluster, and stop serving.
+    cluster.node_mut(stopped).pick_other_addresses()?;
     cluster.node_mut(stopped).start()?;
     put(&Client::new([cluster.nodes()[stopped].api_url()])?, "key", "new").await?;
     let health = Shell::at(&cluster.endpoints())?.run(&["cluster", "health"])?;

@@ -89,6 +89,42 @@ async fn a_rolled_back_primary_never_changes_its_standby_even_after_it_has_purge
     wait_value(&client(&standby)?, "later", "write").await
 }
 
+/// The primary has also lost its vote, so its new entries get the ids of those that the standby has.
+#[tokio::test]
+#[ignore = "slow: make test-all"]
+async fn a_rolled_back_primary_with_the_same_term_never_changes_its_standby() -> Result<()> {
+    const SECRET: &str = "q7Zk2LmX9vTb4Rw8Ny1C";
+    for is_purged in [false, true] {
+        let (mut primary, mut standby) = following().await?;
+        let far = client(&primary)?;
+        let scratch = Scratch::new()?;
+        let dir = primary.nodes()[0].data_dir().to_owned();
+        let copy = scratch.path().join("copy");
+        primary.node_mut(0).stop().await?;
+        ensure!(std::process::Command::new("cp").arg("-a").args([&dir, &copy]).status()?.success());
+        primary.node_mut(0).start()?;
+        put(&far, "later", "write").await?;
+        wait_value(&client(&standby)?, "later", "write").await?;
+        standby.node_mut(0).kill()?;
+
+        primary.node_mut(0).kill()?;
+        std::fs::remove_dir_all(&dir)?;
+        std::fs::rename(&copy, &dir)?;
+        primary.node_mut(0).start()?;
+        for value in [SECRET, "two", "three"] {
+            put(&far, "key", value).await?;
+        }
+        if is_purged {
+            run(&Shell::at(&primary.endpoints())?, &["config", "erase", "key", "--yes"]).await?;
+            wait_gone(&primary, SECRET).await?;
+        }
+        standby.node_mut(0).start()?;
+        check_stopped(&standby, "diverged").await?;
+        wait_value(&client(&standby)?, "later", "write").await?;
+    }
+    Ok(())
+}
+
 #[tokio::test]
 async fn an_unsupported_level_stops_it_until_it_is_upgraded() -> Result<()> {
     let newer = Binary::locate_seeded()?;

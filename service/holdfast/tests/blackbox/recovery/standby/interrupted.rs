@@ -148,7 +148,8 @@ async fn interrupt(victim: Victim, step: usize) -> Result<bool> {
 
     done.send_replace(true);
     let [at_old, at_new] = observers;
-    let (at_old, at_new) = (at_old.await?, at_new.await?);
+    let at_old = at_old.await?;
+    let at_new = at_new.await?;
     let first = at_new.first().context("the successor has served no read")?;
     ensure!(at_new.iter().all(|served| served.cluster == first.cluster), "two successors: {at_new:?}");
     let late = at_old.iter().find(|served| first.ended < served.began);

@@ -132,13 +132,16 @@ async fn a_forced_promotion_waits_out_the_leases_and_the_old_primary_shows_what_
         text.contains("at most the writes that were acknowledged after 20") && text.contains("first 1m30s"),
         "{text}"
     );
+    let last = put(&old, "lost", "again").await?;
     let promoted = successor.start().await?;
     writeln!(std::io::stdout(), "the forced promotion took {:?}", began.elapsed())?;
     let new = client(&promoted)?;
     check_value(&new, "kept", "yes").await?;
     rejected(impatient(&new).lock(NAMESPACE, "job").acquire().await, "quiet-period")?;
-    ensure!(held.fencing_token().max(put(&old, "lost", "again").await?) < put(&new, "next", "yes").await?);
+    ensure!(held.fencing_token().max(last) < put(&new, "next", "yes").await?);
 
+    // The new cluster has retired it, and a script that does so too still succeeds.
+    super::switchover::wait_ended(&primary, 0).await?;
     run(&shell, &["cluster", "retire", "--wait", "--cluster-id", &cluster_id(&old).await?]).await?;
     ensure!(run(&shell, &["namespace", "list", "--stale"]).await?.contains(NAMESPACE));
     let lost = shell.run(&["config", "diff", "--stale", "--prefix", "", &kept.to_string()])?;
