@@ -49,8 +49,7 @@ impl NodeHeaders {
 
     fn cluster(&self, service: &Service) -> Option<ClusterHeaders> {
         self.cluster.get(service, |id, lineage| {
-            let predecessors = lineage.succession.predecessors.iter().take(REPLACES_MAX);
-            let replaces = Vec::from_iter(predecessors.map(|old| old.cluster_id.as_str())).join(", ");
+            let replaces = Vec::from_iter(lineage.succession.replaced_names().take(REPLACES_MAX)).join(", ");
             let is_sent = !replaces.is_empty() && !active(SeededBug::PredecessorsHidden);
             ClusterHeaders {
                 id: HeaderValue::from_str(id).unwrap_or(HeaderValue::from_static("")),
@@ -252,7 +251,10 @@ async fn around(State(app): State<Arc<App>>, request: Request, next: Next) -> Re
 fn is_known_as_replaced(app: &App, request: &Request) -> bool {
     let Some(listed) = request.headers().get(respond::REPLACED) else { return false };
     let Some(own) = app.headers.cluster(&app.service) else { return false };
-    listed.as_bytes().split(|byte| *byte == b',').any(|id| id.trim_ascii() == own.id.as_bytes())
+    let lineage = app.service.lineage();
+    let is_own =
+        |name: &str| own.id == name || lineage.succession.is_outranked_by(name, app.service.revision());
+    listed.to_str().is_ok_and(|listed| listed.split(',').map(str::trim).any(is_own))
 }
 
 /// Returns whether another node relayed the request to a third one, which had this address before.

@@ -107,7 +107,13 @@ impl<T: Tables> Entry<'_, '_, T> {
             (false, true) => Replacement::Restored,
         };
         let Lineage { cluster_id, followed_at, also_replaces, .. } = lineage;
-        self.rename_cluster(cluster_id, replacement, followed_at, also_replaces.as_deref())?;
+        self.rename_cluster(
+            cluster_id,
+            replacement,
+            followed_at,
+            also_replaces.as_deref(),
+            lineage.revision,
+        )?;
         if !keeps_sessions && self.meta.revision < lineage.revision {
             self.inherit_revisions()?;
         }

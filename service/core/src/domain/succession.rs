@@ -23,6 +23,9 @@ use crate::domain::{
 use crate::limits::{PREDECESSORS_MAX, STANDBYS_MAX};
 use crate::{LogTime, NodeId, Revision};
 
+/// The start of a name that stands for the successors of one cluster below a revision.
+const RIVALS: &str = "below.";
+
 /// The row of [`Table::Succession`]. The default has none.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Succession {
@@ -45,6 +48,15 @@ pub struct Predecessor {
     pub replacement: Replacement,
     /// The API URLs at which a standby has followed it. Every later cluster tries to retire it there.
     pub endpoints: Vec<String>,
+    /// The first revision of the cluster that has replaced it by force. That outranks its successors with lower revisions.
+    pub outranked_below: Option<Revision>,
+}
+
+impl Predecessor {
+    /// Returns the end of the name for its outranked successors. Its id would make that name too long.
+    fn rival_suffix(&self) -> String {
+        format!(".{:08x}", crc32c::crc32c(self.cluster_id.as_bytes()))
+    }
 }
 
 /// The way in which a cluster was replaced. Add variants only at the end.
@@ -154,6 +166,23 @@ impl Succession {
         kept.any(|predecessor| predecessor.cluster_id == cluster_id)
     }
 
+    /// Returns the names of all that this cluster has replaced, the newest first. Besides the ids, one name stands for the other
+    /// successors of a cluster that was replaced by force: they may have begun unnoticed, so their ids are unknown.
+    pub fn replaced_names(&self) -> impl Iterator<Item = String> {
+        self.predecessors.iter().flat_map(|old| {
+            let rivals = old.outranked_below.map(|below| format!("{RIVALS}{below}{}", old.rival_suffix()));
+            std::iter::once(old.cluster_id.clone()).chain(rivals)
+        })
+    }
+
+    /// Returns whether such a name for other successors includes this cluster, which is at this revision.
+    #[must_use]
+    pub fn is_outranked_by(&self, name: &str, revision: Revision) -> bool {
+        let Some(rest) = name.strip_prefix(RIVALS) else { return false };
+        let below = self.predecessors.iter().find_map(|old| rest.strip_suffix(&old.rival_suffix()));
+        below.and_then(|below| below.parse().ok()).is_some_and(|below| revision < Revision::new(below))
+    }
+
     /// Returns the successor, if this node is to take over as that.
     #[must_use]
     pub fn planned_for(&self, node: NodeId) -> Option<&Successor> {
@@ -224,11 +253,12 @@ impl<T: Tables> Entry<'_, '_, T> {
     fn take_over(&mut self, takeover: &TakeOver) -> Result<Outcome, Fault> {
         let TakeOver { cluster_id, node, key, forced, endpoints } = takeover;
         if let Some(NewHistory { history_id, revision, quiet_ms }) = *forced {
-            self.rename_cluster(cluster_id, Replacement::Forced, endpoints, None)?;
+            let revision = revision.max(self.meta.revision.next());
+            self.rename_cluster(cluster_id, Replacement::Forced, endpoints, None, revision)?;
             let lineage = Lineage {
                 cluster_id: cluster_id.clone(),
                 history_id,
-                revision: revision.max(self.meta.revision.next()),
+                revision,
                 member: *node,
                 also_replaces: None,
                 followed_at: Vec::new(),
@@ -242,7 +272,7 @@ impl<T: Tables> Entry<'_, '_, T> {
             let quiet_until = self.meta.time.after_ms(quiet_ms);
             self.set_operating_state(OperatingState { is_retired: false, quiet_until })?;
         } else if self.succession.planned_for(*node).is_some() {
-            self.rename_cluster(cluster_id, Replacement::Planned, endpoints, None)?;
+            self.rename_cluster(cluster_id, Replacement::Planned, endpoints, None, self.meta.revision)?;
             self.set_operating_state(OperatingState { is_retired: false, ..*self.operating })?;
         } else {
             return Ok(Err(Rejection::Succession(SuccessionRejection::NoHandover)));
@@ -260,6 +290,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         replacement: Replacement,
         endpoints: &[String],
         other: Option<&str>,
+        first_revision: Revision,
     ) -> Result<(), Fault> {
         let former = self.meta.cluster_id.replace(cluster_id.to_owned());
         let Some(former) = former.filter(|former| former != cluster_id) else { return Ok(()) };
@@ -278,12 +309,14 @@ impl<T: Tables> Entry<'_, '_, T> {
                     cluster_id: given_up,
                     replacement,
                     endpoints: Vec::new(),
+                    outranked_below: None,
                 });
             }
             succession.add_predecessor(Predecessor {
                 cluster_id: former,
                 replacement,
                 endpoints: endpoints.to_vec(),
+                outranked_below: (replacement == Replacement::Forced).then_some(first_revision),
             });
         })
     }

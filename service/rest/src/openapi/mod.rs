@@ -233,7 +233,7 @@ fn headers() -> Value {
             json!("7f3a"),
         ),
         header::CLUSTER_REPLACES: header(
-            "Ids of the clusters that this one has replaced, the newest first. A client that has seen them repeats them in `Replaced-Clusters`, and their nodes then reject its requests.",
+            "Ids of the clusters that this one has replaced, the newest first. After a forced switch, one entry stands for all other successors of the old cluster. A client that has seen them repeats them in `Replaced-Clusters`, and their nodes then reject its requests.",
             text("^[A-Za-z0-9_.-]{1,64}(, [A-Za-z0-9_.-]{1,64})*$"),
             json!("5b1d, 9c0e"),
         ),

@@ -18,6 +18,13 @@ use crate::workloads::{NAMESPACE, unique_id};
 
 const LOCK: &str = "across-regions";
 
+/// The first response of a cluster.
+struct Served {
+    id: String,
+    revision: Option<u64>,
+    since: Duration,
+}
+
 /// What the applications have seen.
 #[derive(Default)]
 pub(super) struct Observations {
@@ -28,8 +35,8 @@ pub(super) struct Observations {
     /// The time of the last acknowledged write, and the longest time between two since it was reset.
     last_write: Cell<Duration>,
     pub(super) longest_pause: Cell<Duration>,
-    /// The clusters that have served, in that order, each with the time of its first response.
-    clusters: RefCell<Vec<(String, Duration)>>,
+    /// The clusters that have served, in the order of their succession.
+    clusters: RefCell<Vec<Served>>,
     /// The inherent limit: an old primary serves newcomers for as long as its successor cannot reach it.
     pub(super) is_unfenced: Cell<bool>,
 }
@@ -166,11 +173,15 @@ async fn probe(cluster: &Cluster, host: HostId, seen: Rc<Observations>) {
         let Ok(answer) = client.get_namespace(NAMESPACE, &ReadQuery::default()).await else { continue };
         let id = answer.cluster_id.expect("a member names its cluster");
         let mut clusters = seen.clusters.borrow_mut();
-        let Some(at) = clusters.iter().position(|(known, _)| *known == id) else {
-            clusters.push((id, os::now()));
+        let at = clusters.iter().position(|known| known.id == id).unwrap_or_else(|| {
+            // A successor that was lost at once can be seen only after the one that has replaced it.
+            let at = clusters.partition_point(|known| known.revision <= answer.revision);
+            clusters.insert(at, Served { id: id.clone(), revision: answer.revision, since: os::now() });
+            at
+        });
+        let Some(Served { id: later, .. }) = clusters[at + 1..].iter().find(|it| it.since < sent) else {
             continue;
         };
-        let Some((later, _)) = clusters[at + 1..].iter().find(|(_, since)| *since < sent) else { continue };
         check!(
             "succession",
             seen.is_unfenced.get(),

@@ -8,7 +8,7 @@ use futures_util::future::join_all;
 use holdfast_api::client::Client;
 use holdfast_api::operating::{OperatingChange, OperatingRequest};
 use holdfast_api::query::ReadQuery;
-use holdfast_api::succession::{JoinRequest, SwitchoverRequest};
+use holdfast_api::succession::{JoinRequest, SwitchCheck, SwitchoverRequest};
 use rand::seq::SliceRandom;
 use rand::{random_bool, random_range};
 use serde_json::json;
@@ -245,7 +245,13 @@ impl Regions {
         let lost = old.hosts.iter().copied().chain(is_interrupted.then_some(other)).collect();
         let outage = Fault::begin(self.cluster, FaultKind::PowerCut, lost);
         sleep(random_ms(0..3_000)).await;
-        eventually("the forced switch", secs(60), async || self.switch(standby, true).await).await;
+        if self.switch(standby, true).await.is_err() {
+            // The other standby has more writes, and the administrator gives them up.
+            let mut request = switch_request(true);
+            request.ignore.push(SwitchCheck::Newest);
+            let switch = async || Ok(self.admin(&[standby]).switch_over(&request).await?);
+            eventually("the forced switch", secs(60), switch).await;
+        }
         self.applications.excuse_lost_writes();
         self.applications.wait_until_served().await;
         if !is_interrupted && random_bool(0.5) {

@@ -1,11 +1,12 @@
 //! An administrator errs around a switch. That loses no write, and leaves one active cluster.
 
 use anyhow::{Result, ensure};
+use holdfast_api::client::Client;
 use holdfast_tests::harness::{Cluster, NodeOptions, Scratch, Shell};
 
 use super::switchover::{check_returns_retired, following, switchover, wait_ended};
 use super::{flags, start, stores, wait_caught_up, wait_cause};
-use crate::recovery::{Successor, check_value, client, cluster_id, put, refusal, run, wait_value};
+use crate::recovery::{Successor, check_value, client, cluster_id, impatient, put, refusal, run, wait_value};
 
 /// Kills a primary, and switches to its standby by force.
 async fn forced(primary: &mut Cluster) -> Result<Cluster> {
@@ -138,4 +139,29 @@ async fn a_forced_switch_asks_the_members_that_its_flag_does_not_name() -> Resul
         refusal(&Shell::without_endpoint()?, 4, &switchover(&standby.endpoints(), &["--force"])).await?;
     ensure!(error.contains("still serves"), "{error}");
     Ok(())
+}
+
+#[tokio::test]
+async fn a_client_of_a_forced_successor_never_uses_an_earlier_one_that_it_did_not_know() -> Result<()> {
+    let mut primary = Cluster::start(1).await?;
+    let mut planned = following(&primary.endpoints(), &[]).await?;
+    let mut forced = following(&primary.endpoints(), &[]).await?;
+    let shell = Shell::without_endpoint()?;
+    forced.node_mut(0).kill()?;
+    run(&shell, &switchover(&planned.endpoints(), &[])).await?;
+    primary.node_mut(0).kill()?;
+    planned.node_mut(0).kill()?;
+    forced.node_mut(0).start()?;
+    run(&shell, &switchover(&forced.endpoints(), &["--force"])).await?;
+    let both = Client::new([forced.endpoints(), planned.endpoints()].concat())?;
+    put(&both, "key", "new").await?;
+
+    forced.node_mut(0).kill()?;
+    planned.node_mut(0).start()?;
+    put(&client(&planned)?, "other", "old").await?;
+    ensure!(put(&impatient(&both), "key", "wrong").await.is_err(), "the earlier successor took the write");
+
+    forced.node_mut(0).start()?;
+    wait_ended(&planned, 0).await?;
+    check_value(&both, "key", "new").await
 }
