@@ -10,7 +10,7 @@ use holdfast_api::config::{
     WriteGuard,
 };
 use holdfast_api::duration;
-use holdfast_api::query::{ListQuery, PrefixDiffQuery, PrefixHistoryQuery};
+use holdfast_api::query::{ListQuery, PrefixDiffQuery, PrefixHistoryQuery, ReadQuery};
 use holdfast_api::terminal::printable;
 use holdfast_api::{ErrorCode, client::ClientError};
 use holdfast_runtime::exit::{ExitReason, Fatal};
@@ -206,7 +206,11 @@ async fn complete_revision(prefix: &str, wanted: u64, target: &ClientTarget) -> 
     };
     let last =
         client.prefix_history(namespace, &query).await.ok().and_then(|mut page| page.value.revisions.pop());
-    if last.is_none_or(|last| wanted < last.revision) {
+    let Some(last) = last.filter(|last| last.revision <= wanted) else { return wanted };
+    // That key has a version, so it is unreadable only if a restore has lost the revision, whose changes no history shows.
+    let then = ReadQuery { at_revision: Some(wanted), ..ReadQuery::default() };
+    let read = client.get_config(namespace, &last.first_key, &then).await;
+    if read.is_err_and(|error| error.code() == Some(ErrorCode::RevisionCompacted)) {
         return wanted;
     }
     output::warning(&format!(

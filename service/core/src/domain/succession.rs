@@ -208,6 +208,16 @@ impl<T: Tables> View<'_, T> {
     pub fn succession(&self) -> Result<Succession, Fault> {
         Ok(record::read(self.tables(), Table::Succession, &[])?.unwrap_or_default())
     }
+
+    /// Returns whether a revision lies between a restored copy and the history that began with it, so that its writes are unknown.
+    pub(crate) fn is_lost(&self, revision: Revision) -> Result<bool, Fault> {
+        if self.current_meta()?.compacted_revision <= revision {
+            return Ok(false);
+        }
+        let inherited = self.succession()?.inherited;
+        let is_recorded = inherited.last().is_some_and(|oldest| *oldest.start() <= revision);
+        Ok(is_recorded && !inherited.iter().any(|revisions| revisions.contains(&revision)))
+    }
 }
 
 impl<T: Tables> Entry<'_, '_, T> {

@@ -21,7 +21,7 @@ fn validated(command: Command, at: Revision) -> Command {
     command.annotated(Annotation { message: String::new(), validated_at: Some(at) })
 }
 
-fn rollback_key(key: &str, to: Revision) -> Command {
+pub(super) fn rollback_key(key: &str, to: Revision) -> Command {
     let namespace = default_ns();
     let key = config_key(key);
     let precondition = Precondition::None;

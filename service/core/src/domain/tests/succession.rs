@@ -4,6 +4,7 @@ use super::golden_level_4::assert_pinned;
 use super::prefixes::rollback;
 use super::restore::restore_as;
 use super::retention::delete;
+use super::schemas::rollback_key;
 use super::{
     CheckedStore, config_key, create, create_delayed, default_ns, grants, id, put, queue, release, rev,
     try_lock, try_own,
@@ -167,7 +168,7 @@ fn with_changed_prefix() -> (CheckedStore, Revision) {
 }
 
 #[test]
-fn a_prefix_is_rolled_back_across_restores_but_not_to_a_lost_revision() {
+fn config_is_rolled_back_across_restores_but_not_to_a_lost_revision() {
     let (mut store, good) = with_changed_prefix();
     let last = store.view().meta().unwrap().revision;
     restore_as(&mut store, RestoreKind::Backup);
@@ -177,6 +178,8 @@ fn a_prefix_is_rolled_back_across_restores_but_not_to_a_lost_revision() {
 
     let lost = store.refusal(rollback("app/", last.next()));
     assert_eq!(lost, Rejection::RevisionCompacted { oldest: rev(90_000) });
+    assert_eq!(store.refusal(rollback_key("app/a", last.next())), lost);
+    store.outcome(rollback_key("app/a", good)).unwrap();
     store.outcome(rollback("app/", good)).unwrap();
     let now = store.view().meta().unwrap().revision;
     assert_eq!(store.view().config_diff(&default_ns(), "app/", [good, now], None, 10).unwrap().items, []);

@@ -106,7 +106,8 @@ impl<T: Tables> View<'_, T> {
     /// compacted revision.
     ///
     /// The retained versions of a key are its newest ones, without gaps, so a version that is found
-    /// is correct even below `compacted`. Only if none is found there may one have been compacted.
+    /// is correct even below `compacted`, unless a restore has lost that revision. Only if none is found
+    /// there may one have been compacted.
     pub fn config_at(
         &self,
         namespace: &NamespaceName,
@@ -114,6 +115,9 @@ impl<T: Tables> View<'_, T> {
         at: Revision,
         compacted: Revision,
     ) -> Result<ConfigAt, Fault> {
+        if at < compacted && self.is_lost(at)? {
+            return Ok(ConfigAt::Compacted);
+        }
         let Some(created) = self.namespace(namespace)?.map(|namespace| namespace.create_revision) else {
             return Ok(ConfigAt::Absent);
         };
