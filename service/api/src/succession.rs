@@ -57,6 +57,9 @@ pub struct SuccessionView {
     pub successor: Option<SuccessorView>,
     /// Whether the node is a standby of the cluster, and not a member.
     pub standby: bool,
+    /// Whether the node is carrying out a switch.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub switching: bool,
     /// The node's `--access` mode.
     pub access: String,
     /// The namespace of the node's etcd API, if it has that.
@@ -86,13 +89,28 @@ pub struct HandoverRequest {
     /// Only check the rights, the cluster level and the quorum.
     #[serde(default)]
     pub dry_run: bool,
+    /// The successor is a copy that a standby has made without its primary. That standby runs the checks of a forced switch, and
+    /// remembers the copy.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub force: bool,
+    /// With `force`, checks whose failure does not stop it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub ignore: Vec<SwitchCheck>,
 }
 
 impl HandoverRequest {
     /// Creates the request for a cluster that is retired.
     #[must_use]
     pub const fn new(cluster_id: String, successor: SuccessorView) -> Self {
-        Self { cluster_id, successor, retire: false, revision: None, dry_run: false }
+        Self {
+            cluster_id,
+            successor,
+            retire: false,
+            revision: None,
+            dry_run: false,
+            force: false,
+            ignore: Vec::new(),
+        }
     }
 }
 

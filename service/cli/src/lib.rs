@@ -19,6 +19,7 @@ pub mod namespace;
 mod operating;
 pub mod output;
 mod pages;
+mod plain_http;
 pub mod progress;
 pub mod run;
 pub mod session;

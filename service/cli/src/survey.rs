@@ -4,32 +4,43 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use holdfast_api::client::{Client, ClientError};
 use holdfast_api::cluster::{ClusterHealth, Phase};
 use holdfast_api::terminal::printable;
+use holdfast_api::{header, path};
 
 use crate::membership::ClusterClient;
+use crate::plain_http;
 
 /// The time that a node has to respond.
 const DEADLINE: Duration = Duration::from_secs(2);
 
-/// Returns those of these API addresses at which a node of a cluster runs, or of one that has taken over from it. It sends no
-/// credential, and a node that demands one counts as running.
-pub async fn running_members<'a>(addresses: &'a [String], cluster_id: &str) -> Vec<&'a str> {
-    let is_running = async |address: &str| {
-        let Ok(client) = Client::new([address]) else { return false };
-        let client = client.with_deadline(DEADLINE);
-        match client.cluster().await {
-            Ok(view) if view.value.cluster_id.as_deref() == Some(cluster_id) => true,
-            Ok(_) => client.cluster_health().await.is_ok_and(|health| {
-                health.value.predecessors.iter().any(|old| old.cluster_id == cluster_id && !old.restored)
-            }),
-            Err(ClientError::Problem(problem)) => matches!(problem.status(), 401 | 403),
-            Err(_) => false,
-        }
+/// The cluster at an address, in relation to a given one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Relation {
+    Same,
+    /// It has replaced that one.
+    Successor,
+}
+
+/// Returns those of these API addresses at which a node of a cluster runs, or of one that has replaced it. That needs no credential,
+/// because even a denial names its cluster.
+pub async fn related_nodes<'a>(addresses: &'a [String], cluster_id: &str) -> Vec<(&'a str, Relation)> {
+    let ask = async |address: &'a String| {
+        let request = plain_http::client().ok()?.get(format!("http://{address}{}", path::CLUSTER));
+        let response = request.timeout(DEADLINE).send().await.ok()?;
+        let names_it = |name: &str| {
+            let list = response.headers().get(name).and_then(|list| list.to_str().ok());
+            list.is_some_and(|list| list.split(',').any(|id| id.trim() == cluster_id))
+        };
+        let relations =
+            [(header::CLUSTER_ID, Relation::Same), (header::CLUSTER_REPLACES, Relation::Successor)];
+        relations
+            .into_iter()
+            .find(|(name, _)| names_it(name))
+            .map(|(_, relation)| (address.as_str(), relation))
     };
-    let found = join_all(addresses.iter().map(|address| is_running(address))).await;
-    addresses.iter().zip(found).filter(|(_, is_running)| *is_running).map(|(address, _)| &**address).collect()
+    join_all(addresses.iter().map(ask)).await.into_iter().flatten().collect()
 }
 
 /// Describes the active clusters to which the endpoints lead, if there are several.

@@ -105,6 +105,21 @@ impl StoppedNode {
         Ok(successor)
     }
 
+    /// Returns the API addresses of the standbys that have followed its cluster.
+    pub fn standby_addresses(&self) -> io::Result<BTreeSet<String>> {
+        let known = load_machine(&self.state)?.succession().standbys.clone();
+        let mut addresses: BTreeSet<_> = known.into_iter().filter_map(|standby| standby.api).collect();
+        self.visit_unapplied(|entry| {
+            let Payload::Normal(proposal) = entry.payload else { return Ok(()) };
+            let proposal = Proposal::decode(&proposal.0).map_err(io::Error::other)?;
+            if let Command::Succession(SuccessionCommand::NoteStandby { api, .. }) = proposal.command {
+                addresses.extend(api);
+            }
+            Ok(())
+        })?;
+        Ok(addresses)
+    }
+
     /// Returns the leases of its state, and of the sessions that only its log has. It changes neither.
     pub fn leases(&self) -> io::Result<OldLeases> {
         let mut machine = load_machine(&self.state)?;

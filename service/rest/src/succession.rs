@@ -19,6 +19,16 @@ fn ok(view: &Revised<impl Serialize>) -> Response {
     respond::json(StatusCode::OK, &view.value, view.revision)
 }
 
+fn check_names(ignored: &[SwitchCheck]) -> Result<(), ApiError> {
+    if ignored.iter().any(|check| matches!(check, SwitchCheck::Unknown(_))) {
+        return Err(invalid_field(
+            "/ignore",
+            format!("ignore can have only {}", SwitchCheck::NAMES.join(", ")),
+        ));
+    }
+    Ok(())
+}
+
 /// `GET /v1/cluster/succession`: the predecessors and the successor, as far as this node knows them.
 pub(crate) async fn get(State(app): State<Arc<App>>, request: Request) -> Result<Response, ApiError> {
     let (context, _) = Context::without_query(request)?;
@@ -30,6 +40,7 @@ pub(crate) async fn hand_over(State(app): State<Arc<App>>, request: Request) -> 
     let (context, body) = Context::without_query(request)?;
     let reader = app.service.backup_reader(&context.caller).await?;
     let (request, _) = request::json::<HandoverRequest>(&context, body).await?;
+    check_names(&request.ignore)?;
     Ok(ok(&reader.hand_over(&request).await?))
 }
 
@@ -38,12 +49,7 @@ pub(crate) async fn switch_over(State(app): State<Arc<App>>, request: Request) -
     let (context, body) = Context::without_query(request)?;
     app.service.check_may_switch(&context.caller).await?;
     let (request, _) = request::json::<SwitchoverRequest>(&context, body).await?;
-    if request.ignore.iter().any(|check| matches!(check, SwitchCheck::Unknown(_))) {
-        return Err(invalid_field(
-            "/ignore",
-            format!("ignore can have only {}", SwitchCheck::NAMES.join(", ")),
-        ));
-    }
+    check_names(&request.ignore)?;
     for (field, value, max) in [
         ("quiet_ms", request.quiet_ms, QUIET_MS_MAX),
         ("min_revision", request.min_revision, RAISED_REVISION_MAX),

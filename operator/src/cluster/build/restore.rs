@@ -53,6 +53,9 @@ pub(crate) fn recovery_job(desired: &Desired, recovery: &RecoveryStatus, slot: S
     } else {
         job.command.extend(recovery.switchover.then(|| "--switchover".to_owned()));
         job.add_encryption(false);
+        // A forced promotion does not wait for the primary.
+        let is_forced = desired.promotion().is_some() && !recovery.switchover;
+        job.set_variable("HOLDFAST_RECOVER_FORCE", is_forced.then(|| "true".to_owned()));
     }
     let of_backup = recovery.backup.as_ref().and_then(|backup| backup.quiet_seconds);
     let quiet_seconds =
@@ -114,20 +117,20 @@ impl<'a> DataJob<'a> {
         }
     }
 
-    fn finish(self, quiet_period: Option<String>) -> Job {
-        let Self { desired, mut pod, command, .. } = self;
-        let identity = &desired.identity;
-        pod.containers[0].command = Some(command);
-        // Older images would reject these as flags.
-        let variables = [
-            ("HOLDFAST_ETCD_NAMESPACE", desired.pods.etcd_namespace.clone()),
-            ("HOLDFAST_QUIET_PERIOD", quiet_period),
-        ];
-        for (name, value) in variables.into_iter().filter(|(_, value)| value.is_some()) {
+    /// Passes an option that older images would reject as a flag.
+    fn set_variable(&mut self, name: &str, value: Option<String>) {
+        if value.is_some() {
             let variable = EnvVar { name: name.to_owned(), value, value_from: None };
-            pod.containers[0].env.get_or_insert_default().push(variable);
+            self.pod.containers[0].env.get_or_insert_default().push(variable);
         }
-        job(desired, names::restore_job(&identity.name), pod)
+    }
+
+    fn finish(mut self, quiet_period: Option<String>) -> Job {
+        self.set_variable("HOLDFAST_ETCD_NAMESPACE", self.desired.pods.etcd_namespace.clone());
+        self.set_variable("HOLDFAST_QUIET_PERIOD", quiet_period);
+        let Self { desired, mut pod, command, .. } = self;
+        pod.containers[0].command = Some(command);
+        job(desired, names::restore_job(&desired.identity.name), pod)
     }
 }
 

@@ -5,10 +5,12 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use holdfast_api::terminal::printable;
 use holdfast_cli::output;
-use holdfast_cli::survey::running_members;
+use holdfast_cli::survey::{Relation, related_nodes};
 use holdfast_core::access::Kind;
 use holdfast_core::domain::RestoreKind;
-use holdfast_node::backup::{QuietPeriod, Restoration, RestoreRequest, Survivor, earlier_rebuild};
+use holdfast_node::backup::{
+    Manifest, NodeAddresses, QuietPeriod, Restoration, RestoreRequest, Survivor, earlier_rebuild,
+};
 use holdfast_node::data_refused;
 use holdfast_runtime::exit::{ExitReason, Fatal};
 use holdfast_storage::data_dir::{self, NodeIdentity, Occupant};
@@ -44,9 +46,9 @@ pub(super) struct RecoverArgs {
     /// whether its primary is still retired, so the caller must have just seen that.
     #[arg(long, hide = true, requires = "cluster_id", group = "mode")]
     switchover: bool,
-    /// Recover although a majority of the old voters still responds. Two clusters can then grant
-    /// the same locks
-    #[arg(long, requires = "cluster_id")]
+    /// Recover although a majority of the old voters still responds, or the cluster has a successor.
+    /// Two clusters can then grant the same locks
+    #[arg(long, env = "HOLDFAST_RECOVER_FORCE", requires = "cluster_id")]
     force: bool,
     #[command(flatten)]
     source: SourceArgs,
@@ -77,13 +79,14 @@ pub(super) fn run(args: &RecoverArgs) -> Result<(), Fatal> {
         if let Some(Occupant::Node(node)) = &occupant
             && let Ok(survivor) = Survivor::open(&request, node)
         {
-            check_no_quorum(args, &survivor)?;
+            check_survivor(args, &survivor)?;
         }
         // The result of an earlier attempt must not be set aside, and `restore` recognizes it.
         let replace = matches!(occupant, Some(Occupant::Node(_) | Occupant::Unusable(_)));
         let request = RestoreRequest { replace, drops_tokens: args.drop_tokens, ..request };
         let advice = "use --set-aside first, with the --cluster-id of that data";
-        let restored = restore_file(file, &args.source, &args.cluster, &request, advice)?;
+        let check = |manifest: Manifest| check_none_runs(args, &manifest.addresses.unwrap_or_default());
+        let restored = restore_file(file, &args.source, &args.cluster, &request, advice, Some(&check))?;
         warn_of_tokens(&restored);
         return Ok(());
     }
@@ -111,22 +114,37 @@ fn check_cluster(dir: &Path, node: &NodeIdentity, expected: &str) -> Result<(), 
     }
 }
 
-/// Refuses while the old cluster or its successor can still serve. A standby knows only the members of its primary, which its promotion
-/// retires.
-fn check_no_quorum(args: &RecoverArgs, survivor: &Survivor) -> Result<(), Fatal> {
-    let Some(cluster_id) = args.cluster_id.as_deref().filter(|_| !args.force && !survivor.is_standby) else {
-        return Ok(());
-    };
-    // A recovery from this log reports its damage.
-    let voters = survivor.voter_addresses().unwrap_or_default();
+/// Returns the cluster that must have stopped, unless the caller vouches for that.
+fn cluster_to_check(args: &RecoverArgs) -> Option<&str> {
+    args.cluster_id.as_deref().filter(|_| !args.force && !args.switchover)
+}
+
+/// Refuses while the old cluster or a successor can still serve, as far as a directory shows that.
+fn check_survivor(args: &RecoverArgs, survivor: &Survivor) -> Result<(), Fatal> {
+    let Some(cluster_id) = cluster_to_check(args) else { return Ok(()) };
     check_no_successor(survivor, cluster_id, "--force")?;
+    // A recovery from this log reports its damage.
+    check_none_runs(args, &survivor.addresses().unwrap_or_default())
+}
+
+/// Refuses while a majority of the old voters responds, or any node of a successor.
+fn check_none_runs(args: &RecoverArgs, addresses: &NodeAddresses) -> Result<(), Fatal> {
+    let Some(cluster_id) = cluster_to_check(args) else { return Ok(()) };
+    let NodeAddresses { voters, standbys, .. } = addresses;
+    let all = [&voters[..], standbys].concat();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let running = runtime.map_err(|error| no_runtime(&error))?.block_on(running_members(&voters, cluster_id));
+    let found = runtime.map_err(|error| no_runtime(&error))?.block_on(related_nodes(&all, cluster_id));
+    if let Some((address, _)) = found.iter().find(|(_, relation)| *relation == Relation::Successor) {
+        let what = format!("which runs at {}", printable(address));
+        return Err(has_successor(cluster_id, &what, "--force"));
+    }
+    let responds = |voter: &&str| found.iter().any(|(address, _)| address == voter);
+    let running = Vec::from_iter(voters.iter().map(String::as_str).filter(responds));
     if running.len() <= voters.len() / 2 {
         return Ok(());
     }
     let reason = format!(
-        "cluster {cluster_id} still runs, or its successor does: {} of its {} voters respond, at {}; nothing was changed\n  \
+        "cluster {cluster_id} still runs: {} of its {} voters respond, at {}; nothing was changed\n  \
          next:  to replace only this member, remove it from that cluster; else stop all members first, or use --force",
         running.len(),
         voters.len(),
@@ -137,12 +155,19 @@ fn check_no_quorum(args: &RecoverArgs, survivor: &Survivor) -> Result<(), Fatal>
 
 /// Refuses if the cluster has handed over. Its successor may have any members by now, so no response can show that it is lost.
 pub(super) fn check_no_successor(survivor: &Survivor, cluster_id: &str, flag: &str) -> Result<(), Fatal> {
-    let Some(successor) = survivor.successor().unwrap_or_default() else { return Ok(()) };
+    match survivor.successor().unwrap_or_default() {
+        Some(successor) => Err(has_successor(cluster_id, &format!("cluster {successor}"), flag)),
+        None if survivor.was_promoted => Err(has_successor(cluster_id, "a copy of this standby", flag)),
+        None => Ok(()),
+    }
+}
+
+fn has_successor(cluster_id: &str, successor: &str, flag: &str) -> Fatal {
     let reason = format!(
-        "cluster {cluster_id} has a successor, cluster {successor}; nothing was changed\n  \
+        "cluster {cluster_id} has a successor, {successor}; nothing was changed\n  \
          next:  to follow that, start this node with --standby-of; only if all its members are lost or stopped, use {flag}"
     );
-    Err(Fatal::new(ExitReason::Conflict, reason))
+    Fatal::new(ExitReason::Conflict, reason)
 }
 
 fn set_aside(dir: &Path, occupant: Option<&Occupant>) -> Result<(), Fatal> {
@@ -180,7 +205,7 @@ fn rebuild(
         }
     };
     let survivor = Survivor::open(request, &node)?;
-    check_no_quorum(args, &survivor)?;
+    check_survivor(args, &survivor)?;
     let cluster_id = node.cluster_id.as_deref().unwrap_or_default();
     // A closed standard output must not make a recovery that was not done look successful.
     output::bytes(describe(&node, &survivor).as_bytes())

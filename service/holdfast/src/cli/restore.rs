@@ -11,7 +11,8 @@ use holdfast_cli::{confirm, output};
 use holdfast_core::NamespaceName;
 use holdfast_core::domain::RestoreKind;
 use holdfast_node::backup::{
-    EtcdSummary, QuietPeriod, Restoration, RestoreError, RestoreRequest, RestoreStage, Survivor, restore,
+    EtcdSummary, Manifest, QuietPeriod, Restoration, RestoreError, RestoreRequest, RestoreStage, Survivor,
+    manifest_of, restore,
 };
 use holdfast_runtime::exit::{ExitReason, Fatal};
 use holdfast_storage::data_dir::Occupant;
@@ -41,9 +42,12 @@ pub(super) struct RestoreArgs {
     /// otherwise fencing tokens can repeat
     #[arg(long = "move")]
     is_move: bool,
-    /// Do not ask on a terminal if there is no --quiet-period, and replace a cluster that has a successor
+    /// Do not ask on a terminal if there is no --quiet-period
     #[arg(long, short)]
     yes: bool,
+    /// Replace the data although its cluster has a successor
+    #[arg(long, value_name = "CHECK", requires = "force", value_parser = ["successor"])]
+    ignore: Option<String>,
     /// Namespace for the keys of an etcd snapshot; start the nodes with the same
     #[arg(long, env = "HOLDFAST_ETCD_NAMESPACE", value_name = "NAME", default_value = "default", value_parser = |name: &str| NamespaceName::new(name))]
     etcd_namespace: NamespaceName,
@@ -56,11 +60,11 @@ pub(super) struct RestoreArgs {
 /// # Errors
 /// [`Fatal`] with the cause. Nothing has then been changed.
 pub(super) fn run(args: RestoreArgs) -> Result<(), Fatal> {
-    let RestoreArgs { file, cluster, force, is_move, yes, etcd_namespace, source } = args;
+    let RestoreArgs { file, cluster, force, is_move, yes, ignore, etcd_namespace, source } = args;
     let request = cluster.request(RestoreKind::Backup, QuietPeriod::Unspecified)?;
     let request = RestoreRequest { replace: force, is_move, etcd_namespace, ..request };
     let advice = "use another directory, or --force to move the existing data aside";
-    if force && !yes {
+    if force && ignore.is_none() {
         check_not_handed_over(&request)?;
     }
     if cluster.quiet_period.is_none() && !is_move {
@@ -68,7 +72,7 @@ pub(super) fn run(args: RestoreArgs) -> Result<(), Fatal> {
                     start it only after all old leases have run out, or restore with --quiet-period auto";
         confirm::accept_risk(risk, yes)?;
     }
-    restore_file(&file, &source, &cluster, &request, advice).map(drop)
+    restore_file(&file, &source, &cluster, &request, advice, None).map(drop)
 }
 
 /// Refuses to roll back a region that has handed over. Data that cannot be read may be the reason for the restore.
@@ -76,8 +80,11 @@ fn check_not_handed_over(request: &RestoreRequest<'_>) -> Result<(), Fatal> {
     let Ok(Some(Occupant::Node(node))) = Occupant::of(request.data_dir) else { return Ok(()) };
     let Some(cluster_id) = &node.cluster_id else { return Ok(()) };
     let Ok(survivor) = Survivor::open(request, &node) else { return Ok(()) };
-    super::recover::check_no_successor(&survivor, cluster_id, "--yes")
+    super::recover::check_no_successor(&survivor, cluster_id, "--ignore successor")
 }
+
+/// A condition on the origin of a backup.
+type ManifestCheck<'a> = &'a dyn Fn(Manifest) -> Result<(), Fatal>;
 
 /// Restores a file, and prints the result. `advice` is for a directory that is in use.
 pub(super) fn restore_file(
@@ -86,6 +93,7 @@ pub(super) fn restore_file(
     cluster: &NewClusterArgs,
     request: &RestoreRequest<'_>,
     advice: &str,
+    check: Option<ManifestCheck<'_>>,
 ) -> Result<Restoration, Fatal> {
     let identities = source.identities()?;
     let location = source::location(file)?;
@@ -97,6 +105,11 @@ pub(super) fn restore_file(
         size.set(bytes);
         identities.decode(ChecksumReader::new(stored, source.sha256.clone()))
     };
+    if let Some(check) = check
+        && let Some(manifest) = open().ok().and_then(manifest_of)
+    {
+        check(manifest)?;
+    }
     let mut progress = ByteProgress::start();
     let restored = restore(&open, request, |stage, bytes| {
         let doing = match stage {

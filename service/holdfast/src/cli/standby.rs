@@ -7,7 +7,7 @@ use holdfast_api::ErrorCode;
 use holdfast_api::client::{AttemptError, ClientError};
 use holdfast_api::cluster::NodeId;
 use holdfast_api::query::{Consistency, SnapshotQuery};
-use holdfast_api::succession::{HandoverRequest, SuccessorView};
+use holdfast_api::succession::{HandoverRequest, SuccessorView, SwitchCheck};
 use holdfast_api::terminal::printable;
 use holdfast_cli::progress::ByteProgress;
 use holdfast_cli::switchover::SwitchoverArgs;
@@ -74,9 +74,10 @@ pub(super) struct PromoteArgs {
     /// writes can be lost, all sessions end, and the quiet period defaults to auto
     #[arg(long)]
     force: bool,
-    /// Go on although the primary still serves
-    #[arg(long, value_name = "CHECK", requires = "force", value_parser = ["primary"])]
-    ignore: Option<String>,
+    /// Go on although this check fails: `primary`, that no other cluster serves, or `newest`, that
+    /// no other standby has more writes
+    #[arg(long, value_name = "CHECK", requires = "force", value_delimiter = ',', value_parser = ["primary", "newest"])]
+    ignore: Vec<String>,
 }
 
 /// Promotes a standby.
@@ -96,9 +97,6 @@ pub(super) async fn promote(args: &PromoteArgs, target: &ClientTarget) -> Result
             "promoted  the copy that {} has, as cluster {cluster_id}",
             cluster.data_dir.display()
         ));
-    }
-    if *force && args.ignore.is_none() {
-        check_primary_is_out(target).await?;
     }
     // Unless it is stale, the backup waits for a poll that begins after this request.
     let query = SnapshotQuery { consistency: force.then_some(Consistency::Stale) };
@@ -141,12 +139,26 @@ pub(super) async fn promote(args: &PromoteArgs, target: &ClientTarget) -> Result
     let mut promotion = Promotion::new(&request);
     let mut progress = ByteProgress::start();
     let mut bytes = 0;
+    let mut forced = None;
     while let Some(chunk) = backup.chunk().await.map_err(broken)? {
         promotion.push(&chunk).map_err(failed)?;
+        if *force
+            && forced.is_none()
+            && let Some(mut handover) = promotion.handover()
+        {
+            handover.force = true;
+            handover.ignore = args.ignore.iter().map(|name| SwitchCheck::from(name.clone())).collect();
+            // This spares the download. The standby remembers only a complete copy, so that a failed one can be repeated.
+            ask_standby(target, &mut handover, true).await?;
+            forced = Some(handover);
+        }
         bytes += chunk.len() as u64;
         progress.update("copied", bytes, None);
     }
     drop(progress);
+    if let Some(handover) = &mut forced {
+        ask_standby(target, handover, false).await?;
+    }
     let promoted = promotion.finish().map_err(failed)?;
     complete_handover(cluster, target).await?;
     let source = promoted.backup.as_ref().map(|backup| describe_source(&backup.manifest, *force));
@@ -186,7 +198,28 @@ async fn complete_handover(cluster: &NewClusterArgs, target: &ClientTarget) -> R
     Ok(node.cluster_id)
 }
 
-/// Refuses a forced promotion while the standby can confirm that its primary serves.
+/// Has the standby run the checks of a forced switch for its copy.
+async fn ask_standby(
+    target: &ClientTarget,
+    request: &mut HandoverRequest,
+    is_dry_run: bool,
+) -> Result<(), Fatal> {
+    request.dry_run = is_dry_run;
+    match target.client().with_attempt_timeout(RELAY_TIMEOUT).hand_over(request).await {
+        Ok(_) => Ok(()),
+        Err(error) if error.is_unsupported() => {
+            let is_due = is_dry_run && !request.ignore.contains(&SwitchCheck::Primary);
+            if is_due { check_primary_is_out(target).await } else { Ok(()) }
+        }
+        Err(ClientError::Problem(problem)) if problem.code() == ErrorCode::NotCaughtUp => {
+            let advice = "mend the cause, and repeat the command";
+            Err(target.refused(ExitReason::Conflict, WHAT, &printable(&problem.detail), advice))
+        }
+        Err(error) => Err(target.failed(WHAT, &error)),
+    }
+}
+
+/// Refuses while the standby can confirm that its primary serves. A standby of 0.3.0 allows no other check.
 async fn check_primary_is_out(target: &ClientTarget) -> Result<(), Fatal> {
     let confirmed = target.client().with_deadline(ASK_TIMEOUT).back_up(&SnapshotQuery::default()).await;
     let Ok(mut backup) = confirmed.map(|confirmed| confirmed.value) else { return Ok(()) };

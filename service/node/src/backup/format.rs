@@ -151,6 +151,9 @@ pub struct Manifest {
     /// The cluster that replaces its cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub successor: Option<SuccessorView>,
+    /// The nodes of its cluster, which a recovery asks first.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub addresses: Option<NodeAddresses>,
     /// Present if a standby made it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub standby: Option<StandbyOrigin>,
@@ -160,6 +163,14 @@ pub struct Manifest {
     /// A further such row, which 0.3.0 lacks.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) milestones: Option<String>,
+}
+
+/// The API addresses of a cluster's nodes.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct NodeAddresses {
+    pub voters: Vec<String>,
+    pub standbys: Vec<String>,
 }
 
 /// The standby that made a backup.
@@ -197,6 +208,7 @@ impl Manifest {
             enforced: false,
             successor: succession.successor.as_ref().map(successor_view),
             predecessors: succession.predecessors.into_iter().map(|old| old.cluster_id).collect(),
+            addresses: None,
             standby: None,
             position: None,
             milestones: None,

@@ -36,6 +36,7 @@ fn manifest() -> Manifest {
         enforced: false,
         predecessors: Vec::new(),
         successor: None,
+        addresses: None,
         standby: None,
         position: None,
         milestones: None,

@@ -29,13 +29,13 @@ pub use holdfast_storage::data_dir::AwaitedHandover;
 
 pub use error::RestoreError;
 pub use etcd::EtcdSummary;
-pub use format::{FORMAT, Manifest, StandbyOrigin, hex};
+pub use format::{FORMAT, Manifest, NodeAddresses, StandbyOrigin, hex};
 pub use new_cluster::{Restoration, RestoreEncryption, RestoreRequest};
 pub(crate) use new_cluster::{first_revision_now, new_cluster_id, new_history_id};
 pub use pack::Packer;
 pub use promote::Promotion;
 pub use quiet::{Quiet, QuietPeriod};
 pub use recover::{Survivor, earlier_rebuild};
-pub use restore::{RestoreStage, restore};
+pub use restore::{RestoreStage, manifest_of, restore};
 pub use unpack::{BackupError, BackupItem, BackupSummary, Unpacker, read};
 pub use verify::{Verified, verify};

@@ -6,6 +6,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use holdfast_api::succession::SuccessorView;
 use holdfast_core::access::{Kind, Policy};
 use holdfast_core::domain::{Command, KeyFingerprint, Level, Lineage, OperatingCommand, RestoreKind};
 use holdfast_core::{NamespaceName, NodeId, Revision};
@@ -170,6 +171,13 @@ impl<'a> NewCluster<'a> {
             replaced_leases: ReplacedLeases::None,
             followed_at: Vec::new(),
         })
+    }
+
+    pub(super) fn as_successor(&self) -> SuccessorView {
+        SuccessorView::new(
+            self.cluster_id.clone(),
+            holdfast_api::cluster::NodeId(self.identity.node_id.as_u64()),
+        )
     }
 
     /// Stores the rows of a part of a backup.

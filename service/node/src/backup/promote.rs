@@ -1,5 +1,6 @@
 //! Makes the data directory of a new cluster from a standby's backup, which is read only once.
 
+use holdfast_api::succession::HandoverRequest;
 use holdfast_core::domain::RestoreKind;
 use holdfast_storage::data_dir::Occupant;
 
@@ -12,11 +13,13 @@ pub struct Promotion<'a> {
     unpacker: Unpacker,
     /// It begins once the manifest is accepted.
     new: Option<NewCluster<'a>>,
+    /// The id of the cluster in that manifest.
+    source: String,
 }
 
 impl<'a> Promotion<'a> {
     pub fn new(request: &'a RestoreRequest<'a>) -> Self {
-        Self { request, unpacker: Unpacker::default(), new: None }
+        Self { request, unpacker: Unpacker::default(), new: None, source: String::new() }
     }
 
     /// Verifies and stores the next bytes. Blocks.
@@ -24,9 +27,15 @@ impl<'a> Promotion<'a> {
         self.unpacker.push(bytes, |item| {
             if let BackupItem::Manifest(manifest) = &item {
                 self.new = Some(begin(self.request, manifest)?);
+                self.source.clone_from(&manifest.cluster_id);
             }
             self.new.as_ref().map_or(Ok(()), |new| new.write(&item))
         })
+    }
+
+    /// Returns the request that names this copy as a successor, once the manifest has arrived.
+    pub fn handover(&self) -> Option<HandoverRequest> {
+        Some(HandoverRequest::new(self.source.clone(), self.new.as_ref()?.as_successor()))
     }
 
     /// Completes the directory. Blocks.

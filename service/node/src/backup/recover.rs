@@ -10,14 +10,15 @@ use jiff::Timestamp;
 use sha2::{Digest, Sha256};
 
 use crate::backup::new_cluster::NewCluster;
-use crate::backup::{Restoration, RestoreError, RestoreRequest};
+use crate::backup::{NodeAddresses, Restoration, RestoreError, RestoreRequest};
 use crate::node::{data_refused, start_failed};
 
 /// The data of a stopped member.
 pub struct Survivor {
     node: StoppedNode,
     cluster_id: String,
-    pub is_standby: bool,
+    /// Whether it is a standby of which a copy was promoted by force.
+    pub was_promoted: bool,
     /// On a standby, the time before which it has every acknowledged write.
     pub complete_as_of: Option<Timestamp>,
 }
@@ -31,11 +32,12 @@ impl Survivor {
         // The databases have locks of their own. That of the directory must be free for its replacement.
         let data = data.map_err(|error| data_refused(&error))?.with_keys(request.old_keys.clone());
         let opened = StoppedNode::open(&data).map_err(|error| start_failed(dir, &error, ADVICE))?;
-        let unix_ms = data.standby_marker().unwrap_or_default().complete_as_of;
-        let complete_as_of = unix_ms.and_then(|unix_ms| Timestamp::from_millisecond(unix_ms).ok());
+        let marker = data.standby_marker().unwrap_or_default();
+        let complete_as_of =
+            marker.complete_as_of.and_then(|unix_ms| Timestamp::from_millisecond(unix_ms).ok());
         Ok(Self {
             node: opened,
-            is_standby: data.is_standby(),
+            was_promoted: marker.was_promoted,
             complete_as_of,
             cluster_id: node.cluster_id.clone().unwrap_or_default(),
         })
@@ -51,9 +53,12 @@ impl Survivor {
         self.node.revision.as_u64()
     }
 
-    /// Returns the API addresses of the voters that it knows. Blocks.
-    pub fn voter_addresses(&self) -> io::Result<Vec<String>> {
-        Ok(self.node.voters()?.into_iter().map(|voter| voter.api).collect())
+    /// Returns the nodes of its cluster that it knows. Blocks.
+    pub fn addresses(&self) -> io::Result<NodeAddresses> {
+        Ok(NodeAddresses {
+            voters: self.node.voters()?.into_iter().map(|voter| voter.api).collect(),
+            standbys: self.node.standby_addresses()?.into_iter().collect(),
+        })
     }
 
     /// Returns the id of the successor that its cluster has named. Blocks.

@@ -15,7 +15,7 @@ use crate::backup::compression::decompress;
 use crate::backup::new_cluster::NewCluster;
 use crate::backup::quiet::ReplacedLeases;
 use crate::backup::unpack::read;
-use crate::backup::{QuietPeriod, Restoration, RestoreError, RestoreRequest, etcd};
+use crate::backup::{BackupItem, Manifest, QuietPeriod, Restoration, RestoreError, RestoreRequest, etcd};
 
 /// The current stage of a restore.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -65,6 +65,19 @@ pub fn restore(
     }
     let restoration = new.finish_copy(Some(&backup.manifest), checksum)?;
     Ok(Restoration { backup: Some(backup), ..restoration })
+}
+
+/// Reads only the start of a backup. Returns `None` for an etcd snapshot, and after any error, which a restore then reports. Blocks.
+pub fn manifest_of(file: Box<dyn Read>) -> Option<Manifest> {
+    let mut manifest = None;
+    let stop_at_manifest = |item: BackupItem<'_>| {
+        if let BackupItem::Manifest(found) = item {
+            manifest = Some(found.clone());
+        }
+        Err(RestoreError::from(io::Error::from(io::ErrorKind::Interrupted)))
+    };
+    drop(read(decompress(file).ok()?, drop, stop_at_manifest));
+    manifest
 }
 
 fn import_etcd(

@@ -55,6 +55,7 @@ fn back_up(tables: &MemoryTables, file: &Path) {
         enforced: false,
         predecessors: Vec::new(),
         successor: None,
+        addresses: None,
         standby: None,
         position: None,
         milestones: None,

@@ -19,7 +19,7 @@ use tokio::sync::mpsc::error::SendTimeoutError;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 
-use crate::backup::{Manifest, Packer, StandbyOrigin};
+use crate::backup::{Manifest, NodeAddresses, Packer, StandbyOrigin};
 use crate::service::request::AccessRequest;
 use crate::service::{Caller, Result, Service, ServiceError};
 
@@ -238,6 +238,10 @@ fn pack<P>(
         let Some(mut manifest) = Manifest::of(export, service.node_id, stale) else { return Ok(()) };
         manifest.encrypted_at_rest |= standby.is_some() && service.data.keys().has_file();
         manifest.standby = standby;
+        manifest.addresses = Some(NodeAddresses {
+            voters: service.raft.voter_addresses(),
+            standbys: service.raft.standby_addresses(),
+        });
         manifest.enforced = service.config.access_mode.is_enforced();
         let revision = manifest.revision;
         if begin.send(manifest.clone()).is_err() {

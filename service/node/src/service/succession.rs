@@ -74,6 +74,7 @@ impl Service {
         view.predecessors = succession.predecessors.iter().map(view_of_predecessor).collect();
         view.successor = succession.successor.as_ref().map(successor_view);
         view.standby = self.raft.is_standby();
+        view.switching = self.following.switching.try_lock().is_err();
         view.access = self.config.access_mode.as_str().to_owned();
         view.etcd_namespace = self.config.etcd.as_ref().map(|etcd| etcd.namespace.to_string());
         view.zookeeper_namespace =
@@ -138,6 +139,9 @@ impl BackupReader<'_> {
         let resource = format!("clusters/{}", request.successor.cluster_id);
         let access = AccessRequest::Privileged { need: operation.need(), action, resource };
         let audited = service.authorize(caller, access).await?;
+        if request.force {
+            return audited.finish(Box::pin(service.admit_forced_copy(request)).await);
+        }
         if service.raft.is_standby() && !request.retire {
             return audited.finish(Box::pin(service.relay_handover(request)).await);
         }

@@ -189,11 +189,7 @@ impl Service {
         view: &mut SwitchoverView,
     ) -> Result<()> {
         let mut checks = Checks::of_own_node(self, config, &request.ignore);
-        let (serving, ahead) =
-            tokio::join!(standby::serving_endpoints(self, config), standby::standbys_ahead(self, config));
-        checks.none_serves(serving);
-        checks.no_copy_may_serve(self);
-        checks.none_is_ahead(ahead);
+        checks.has_no_rival(self, config).await;
         checks.may_retire_primary(self);
         view.checks = checks.finish().map_err(refused)?;
 
@@ -271,6 +267,30 @@ impl Service {
             )
         })?;
         Ok(self.revised(handed_over.value))
+    }
+
+    /// Runs the checks of a forced switch for a copy of this standby, and remembers that copy.
+    pub(super) async fn admit_forced_copy(
+        &self,
+        request: &HandoverRequest,
+    ) -> Result<Revised<SuccessionView>> {
+        let _only_one = self.following.switching.lock().await;
+        if !self.raft.is_standby() {
+            return Err(refused("this node is a member of a cluster, not a standby"));
+        }
+        self.check_cluster_id(&request.cluster_id)?;
+        let mut checks = Checks::new(&request.ignore);
+        checks.has_no_rival(self, self.primary_config()?).await;
+        checks.finish().map_err(refused)?;
+        let appending = self.following.appending.lock().await;
+        // A handover may have made it a member meanwhile.
+        if !self.raft.is_standby() {
+            return Err(refused("this standby has taken over"));
+        }
+        if !request.dry_run {
+            standby::note_promotion(self, &appending).await.map_err(refused)?;
+        }
+        Ok(self.revised(self.succession_view()))
     }
 
     /// Makes this standby a node that waits to be added to the cluster that it follows. It keeps its log and its state.

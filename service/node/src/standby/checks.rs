@@ -6,7 +6,8 @@ use holdfast_api::terminal::printable;
 use holdfast_core::domain::Level;
 use holdfast_runtime::tls::AccessMode;
 
-use super::Problem;
+use super::primary::{Sibling, serving_endpoints, siblings};
+use super::{Problem, was_promoted};
 use crate::config::StandbyConfig;
 use crate::ports::MemberListeners;
 use crate::service::{Service, ServiceError};
@@ -19,9 +20,13 @@ pub(crate) struct Checks<'a> {
 }
 
 impl<'a> Checks<'a> {
+    pub(crate) const fn new(ignored: &'a [SwitchCheck]) -> Self {
+        Self { ignored, passed: Vec::new(), failed: Vec::new() }
+    }
+
     /// Checks that this standby can be a member.
     pub(crate) fn of_own_node(service: &Service, config: &StandbyConfig, ignored: &'a [SwitchCheck]) -> Self {
-        let mut checks = Self { ignored, passed: Vec::new(), failed: Vec::new() };
+        let mut checks = Self::new(ignored);
         let differs = service
             .raft
             .is_withdrawn()
@@ -88,35 +93,38 @@ impl<'a> Checks<'a> {
         self.add_overridable(SwitchCheck::Apis, (!lacking.is_empty()).then_some(why));
     }
 
-    /// Adds whether the primary, or a successor of it, still serves at these endpoints.
-    pub(crate) fn none_serves(&mut self, serving: Vec<String>) {
-        let why = format!(
-            "a cluster still serves at {}; stop it first, or if this standby follows it, switch without --force",
-            serving.join(", ")
-        );
-        self.add_overridable(SwitchCheck::Primary, (!serving.is_empty()).then_some(why));
-    }
-
-    /// Adds a failure if the primary has handed over to a promoted copy, whose address nobody knows.
-    pub(crate) fn no_copy_may_serve(&mut self, service: &Service) {
-        if let Some(named) =
-            service.lineage().succession.successor.as_ref().filter(|named| named.api.is_none())
-        {
-            let why = format!(
+    /// Adds whether this standby's state may begin a cluster without the primary: no other cluster may serve, and no other standby
+    /// may have more writes. The caller must hold [`super::Following::switching`].
+    pub(crate) async fn has_no_rival(&mut self, service: &Service, config: &StandbyConfig) {
+        // In this order, the later of two standbys that switch at once finds the other still switching, or serving.
+        let siblings = siblings(service, config).await;
+        let serving = serving_endpoints(service, config).await;
+        let listed = |is_so: fn(&Sibling) -> bool| {
+            let endpoints = siblings.iter().filter(|it| is_so(it)).map(|it| it.endpoint.as_str());
+            Some(Vec::from_iter(endpoints).join(" or ")).filter(|list| !list.is_empty())
+        };
+        // Nobody knows the address of a promoted copy.
+        let lineage = service.lineage();
+        let copy = lineage.succession.successor.as_ref().filter(|named| named.api.is_none());
+        let rival = if !serving.is_empty() {
+            Some(format!(
+                "a cluster still serves at {}; stop it first, or if this standby follows it, switch without --force",
+                serving.join(", ")
+            ))
+        } else if let Some(copy) = copy {
+            Some(format!(
                 "the primary has a successor, cluster {}, which this standby cannot ask; stop that first",
-                named.cluster_id
-            );
-            self.add_overridable(SwitchCheck::Primary, Some(why));
-        }
-    }
-
-    /// Adds whether the standbys at these endpoints have writes that this one lacks.
-    pub(crate) fn none_is_ahead(&mut self, ahead: Vec<String>) {
-        let why = format!(
-            "the standby at {} has writes that this one lacks; switch to that one",
-            ahead.join(" or ")
-        );
-        self.add_overridable(SwitchCheck::Newest, (!ahead.is_empty()).then_some(why));
+                copy.cluster_id
+            ))
+        } else if was_promoted(service) {
+            Some("a copy of this standby was promoted, which it cannot ask; stop that first".to_owned())
+        } else {
+            listed(|it| it.is_switching)
+                .map(|at| format!("the standby at {at} is in a switch too; use only one"))
+        };
+        self.add_overridable(SwitchCheck::Primary, rival);
+        let describe = |at| format!("the standby at {at} has writes that this one lacks; switch to that one");
+        self.add_overridable(SwitchCheck::Newest, listed(|it| it.is_ahead).map(describe));
     }
 
     /// Adds whether this standby's token is an administrator's. The primary records the address of only such a standby.

@@ -31,12 +31,11 @@ use tokio_util::sync::CancellationToken;
 pub(crate) use self::checks::Checks;
 pub(crate) use self::fence::retire_predecessors;
 pub(crate) use self::poll::follow;
-pub(crate) use self::primary::{
-    find_promoted_standby, primary_client, primary_endpoints, serving_endpoints, standbys_ahead,
-};
+pub(crate) use self::primary::{find_promoted_standby, primary_client, primary_endpoints};
 use self::problem::Problem;
 pub(crate) use self::start_over::{follow_successor, is_replaced_member, log_start_over};
-pub(crate) use self::takeover::{become_member, take_over};
+use self::takeover::was_promoted;
+pub(crate) use self::takeover::{become_member, note_promotion, take_over};
 
 /// The progress of a standby.
 pub(crate) struct Following {

@@ -14,7 +14,7 @@ use jiff::Timestamp;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::start_over::{self, Inheritance};
-use super::{Problem, primary, takeover};
+use super::{Problem, primary, takeover, was_promoted};
 use crate::config::StandbyConfig;
 use crate::service::Service;
 
@@ -151,6 +151,7 @@ impl Follower {
                 }
                 Followed::Diverged => {
                     self.marker.has_diverged = true;
+                    self.marker.was_promoted = was_promoted(&self.service);
                     self.store_marker().await;
                     return Err(Problem::diverged());
                 }
@@ -279,6 +280,7 @@ impl Follower {
             progress.complete_as_of = Some(time);
         });
         self.marker.complete_as_of = Some(time.as_millisecond());
+        self.marker.was_promoted = false;
         if self.stored_at.is_none_or(|stored| STORE_PERIOD <= stored.elapsed()) {
             self.stored_at = Some(Instant::now());
             // If this fails, the earlier time stays true.

@@ -78,7 +78,7 @@ pub(crate) fn primary_client(service: &Service, config: &StandbyConfig) -> Resul
 }
 
 /// Returns the endpoints of the primary and of the other standbys at which a cluster has a quorum and is not retired.
-pub(crate) async fn serving_endpoints(service: &Service, config: &StandbyConfig) -> Vec<String> {
+pub(super) async fn serving_endpoints(service: &Service, config: &StandbyConfig) -> Vec<String> {
     let serves = async |endpoint: String| {
         let client = config.client_at(&endpoint, ASK_TIMEOUT).ok()?;
         match client.get_namespace(NamespaceName::default_namespace().as_str(), &ReadQuery::default()).await {
@@ -93,15 +93,23 @@ pub(crate) async fn serving_endpoints(service: &Service, config: &StandbyConfig)
     join_all(known.into_iter().map(serves)).await.into_iter().flatten().collect()
 }
 
-/// Returns the endpoints of the other standbys of the same primary that have a higher revision.
-pub(crate) async fn standbys_ahead(service: &Service, config: &StandbyConfig) -> Vec<String> {
-    let is_ahead = async |api: String| {
+/// Another standby of the same primary.
+pub(super) struct Sibling {
+    pub(super) endpoint: String,
+    pub(super) is_ahead: bool,
+    pub(super) is_switching: bool,
+}
+
+/// Returns the other standbys that respond.
+pub(super) async fn siblings(service: &Service, config: &StandbyConfig) -> Vec<Sibling> {
+    let ask_at = async |api: String| {
         let endpoint = config.url_of(&api);
         let answer = config.client_at(&endpoint, ASK_TIMEOUT).ok()?.succession().await.ok()?;
-        let is_sibling = answer.value.standby && Some(answer.value.cluster_id) == service.cluster_id();
-        (is_sibling && Some(service.revision().as_u64()) < answer.revision).then_some(endpoint)
+        let follows = answer.value.standby && Some(answer.value.cluster_id) == service.cluster_id();
+        let is_ahead = follows && Some(service.revision().as_u64()) < answer.revision;
+        Some(Sibling { endpoint, is_ahead, is_switching: answer.value.switching })
     };
-    join_all(service.raft.standby_addresses().into_iter().map(is_ahead)).await.into_iter().flatten().collect()
+    join_all(service.raft.standby_addresses().into_iter().map(ask_at)).await.into_iter().flatten().collect()
 }
 
 /// While this standby cannot follow its primary, asks the other standbys whether one of them has replaced that by force.

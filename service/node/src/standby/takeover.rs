@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use holdfast_core::domain::{NewHistory, TakeOver};
 use holdfast_runtime::seeded_bugs::{SeededBug, active};
+use holdfast_storage::data_dir::StandbyMarker;
 
 use super::{Appending, Problem, primary_endpoints};
 use crate::ports::MemberListeners;
@@ -66,6 +67,21 @@ pub(crate) async fn take_over(
         service.raft.note_takeover();
     }
     finish(service, listeners).await
+}
+
+/// Durably records that a copy of this standby becomes a cluster by force.
+pub(crate) async fn note_promotion(service: &Service, _: &Appending) -> Result<(), Problem> {
+    let data = Arc::clone(&service.data);
+    let note = move || {
+        let marker = StandbyMarker { was_promoted: true, ..data.standby_marker().unwrap_or_default() };
+        data.store_standby_marker(marker)
+    };
+    tokio::task::spawn_blocking(note).await.map_err(failed)?.map_err(failed)
+}
+
+/// Returns whether such a copy may serve. Blocks briefly.
+pub(super) fn was_promoted(service: &Service) -> bool {
+    service.data.standby_marker().is_ok_and(|marker| marker.was_promoted)
 }
 
 /// Makes this standby a member of the cluster that its state belongs to.

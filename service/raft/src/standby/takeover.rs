@@ -42,6 +42,13 @@ impl Handle {
         membership.nodes().map(|(node, member)| (*node, member.clone())).collect()
     }
 
+    /// Returns the API addresses of the voters of that cluster, or on a member, of its own.
+    pub fn voter_addresses(&self) -> Vec<String> {
+        let membership = Arc::clone(&self.raft.metrics().borrow_watched().membership_config);
+        let voters = membership.voter_ids().filter_map(|voter| membership.get_node(&voter));
+        voters.map(|voter| voter.api.clone()).collect()
+    }
+
     /// Returns whether this node has applied its own takeover.
     pub fn has_taken_over(&self) -> bool {
         let node = self.status().node;

@@ -21,6 +21,8 @@ pub struct StandbyMarker {
     pub has_diverged: bool,
     /// Whether it follows a successor of the cluster that it was started for.
     pub follows_successor: bool,
+    /// Whether a copy was promoted by force since it last found its primary serving.
+    pub was_promoted: bool,
     /// The Unix time in milliseconds before which the log has every acknowledged write of the primary.
     pub complete_as_of: Option<i64>,
 }
@@ -114,13 +116,15 @@ impl StandbyMarker {
         Ok(Self {
             has_diverged: flags & 1 != 0,
             follows_successor: flags & 2 != 0,
+            was_promoted: flags & 4 != 0,
             complete_as_of: time.map(i64::from_le_bytes),
         })
     }
 
     fn write(self, root: &Path) -> Result<(), OpenError> {
         let payload = |out: &mut Vec<u8>| {
-            out.push(u8::from(self.has_diverged) | u8::from(self.follows_successor) << 1);
+            let Self { has_diverged, follows_successor, was_promoted, .. } = self;
+            out.push(u8::from(has_diverged) | u8::from(follows_successor) << 1 | u8::from(was_promoted) << 2);
             out.extend(self.complete_as_of.iter().flat_map(|time| time.to_le_bytes()));
         };
         write(root, STANDBY, &STANDBY_RECORD.seal(STANDBY.as_bytes(), payload))

@@ -5,7 +5,6 @@ use std::process::Stdio;
 use std::sync::Arc;
 
 use rustix::process::Signal;
-use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 
 use super::check;
 use super::process::Program;
@@ -53,18 +52,8 @@ impl Health {
 
 /// Each check has a new connection, so that it fails when the program no longer listens.
 async fn get(url: reqwest::Url) -> Result<(), String> {
-    // The builder needs a TLS config even for plaintext.
-    let tls = ClientConfig::builder_with_provider(holdfast_runtime::pki::provider())
-        .with_safe_default_protocol_versions()
-        .map_err(|error| error.to_string())?
-        .with_root_certificates(RootCertStore::empty())
-        .with_no_client_auth();
-    let builder = reqwest::Client::builder()
-        .tls_backend_preconfigured(tls)
-        .no_proxy()
-        .redirect(reqwest::redirect::Policy::none());
     let path = url.path().to_owned();
-    match builder.build().map_err(|error| error.to_string())?.get(url).send().await {
+    match crate::plain_http::client()?.get(url).send().await {
         Ok(response) if response.status().as_u16() < 400 => Ok(()),
         Ok(response) => Err(format!("GET {path}: {}", response.status())),
         Err(error) => {

@@ -195,7 +195,8 @@ pub(super) fn routes() -> Vec<Route> {
         Route::post("/v1/cluster/succession", "handOver", "Name the cluster's only successor")
             .about(
                 "Standbys and `holdfast standby promote` send it. The cluster is then retired for good. With `retire`, it \
-                 needs the role `admin`. A standby passes any other request on to its primary. Needs cluster level 6.",
+                 needs the role `admin`. A standby answers a request with `force` itself, and passes any other on to its primary, \
+                 which needs cluster level 6.",
             )
             .administers().needs("backup")
             .takes::<HandoverRequest>(sent(&HandoverRequest::new(CLUSTER_ID_EXAMPLE.to_owned(), SuccessorView::new("5b1d".to_owned(), node))))

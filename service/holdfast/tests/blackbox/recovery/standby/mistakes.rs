@@ -1,12 +1,22 @@
 //! An administrator errs around a switch. That loses no write, and leaves one active cluster.
 
 use anyhow::{Result, ensure};
+use futures_util::future::{join_all, try_join_all};
+use holdfast_api::ErrorCode;
 use holdfast_api::client::Client;
+use holdfast_api::query::ReadQuery;
+use holdfast_api::succession::SwitchoverRequest;
 use holdfast_tests::harness::{Cluster, NodeOptions, Scratch, Shell};
 
 use super::switchover::{check_returns_retired, following, switchover, wait_ended};
 use super::{flags, start, stores, wait_caught_up, wait_cause};
-use crate::recovery::{Successor, check_value, client, cluster_id, impatient, put, refusal, run, wait_value};
+use crate::recovery::{
+    Successor, check_value, client, cluster_id, get, impatient, put, refusal, run, wait_value,
+};
+
+const fn promote_by_force<'a>(url: &'a str, data_dir: &'a str) -> [&'a str; 6] {
+    ["standby", "promote", url, "--force", "--data-dir", data_dir]
+}
 
 /// Kills a primary, and switches to its standby by force.
 async fn forced(primary: &mut Cluster) -> Result<Cluster> {
@@ -53,6 +63,10 @@ async fn a_forced_switch_goes_to_the_newest_standby_and_the_others_keep_what_it_
     for listed in [&both[..1], &both] {
         ensure!(refusal(&shell, 4, &switchover(listed, &["--force"])).await?.contains("--ignore newest"));
     }
+    let copy = Successor::new(NodeOptions::default())?;
+    ensure!(
+        refusal(&shell, 4, &promote_by_force(&both[0], &copy.data_dir())).await?.contains("--ignore newest")
+    );
     let text = run(&shell, &switchover(&both, &["--force", "--ignore=newest"])).await;
     ensure!(text.map_err(|error| ahead.explain(error))?.contains("is a voter"));
     ensure!(stores(&ahead, LATER)?, "the write was not kept");
@@ -104,8 +118,8 @@ async fn a_restore_in_the_old_region_never_replaces_the_successor() -> Result<()
             .contains("has a successor")
     );
     let restore = ["restore", &file, "--data-dir", &dir, "--force", "--quiet-period=auto"];
-    ensure!(refusal(&shell, 4, &restore).await?.contains("has a successor"));
-    run(&shell, &[&restore[..], &["--yes"]].concat()).await?;
+    ensure!(refusal(&shell, 4, &[&restore[..], &["--yes"]].concat()).await?.contains("has a successor"));
+    run(&shell, &[&restore[..], &["--ignore=successor"]].concat()).await?;
     old.node_mut(0).start()?;
     put(&client(&old)?, "key", "drill").await?;
     new.node_mut(0).restart()?;
@@ -138,6 +152,117 @@ async fn a_forced_switch_asks_the_members_that_its_flag_does_not_name() -> Resul
     let error =
         refusal(&Shell::without_endpoint()?, 4, &switchover(&standby.endpoints(), &["--force"])).await?;
     ensure!(error.contains("still serves"), "{error}");
+    let copy = Successor::new(NodeOptions::default())?;
+    let url = standby.nodes()[0].api_url();
+    let error = refusal(&Shell::without_endpoint()?, 4, &promote_by_force(&url, &copy.data_dir())).await?;
+    ensure!(error.contains("still serves"), "{error}");
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_standby_remembers_its_forced_copy_until_its_primary_serves_again() -> Result<()> {
+    let mut primary = Cluster::start(1).await?;
+    let id = cluster_id(&client(&primary)?).await?;
+    let mut standby = following(&primary.endpoints(), &[]).await?;
+    primary.node_mut(0).kill()?;
+    let shell = Shell::without_endpoint()?;
+    let url = standby.nodes()[0].api_url();
+    let scratch = Scratch::durable()?;
+    let [first, second] = ["first", "second"].map(|name| scratch.path().join(name).display().to_string());
+    run(&shell, &promote_by_force(&url, &first)).await?;
+
+    standby.node_mut(0).kill()?;
+    let dir = standby.nodes()[0].data_dir().display().to_string();
+    let error = refusal(&shell, 4, &["recover", "--data-dir", &dir, "--cluster-id", &id]).await?;
+    ensure!(error.contains("a copy of this standby"), "{error}");
+    standby.node_mut(0).start()?;
+    wait_cause(&client(&standby)?, "unreachable").await?;
+    let endpoints = standby.endpoints();
+    for again in [promote_by_force(&url, &second).to_vec(), switchover(&endpoints, &["--force"])] {
+        let error = refusal(&shell, 4, &again).await?;
+        ensure!(error.contains("a copy of this standby"), "{error}");
+    }
+
+    primary.node_mut(0).start()?;
+    wait_caught_up(&client(&standby)?).await?;
+    primary.node_mut(0).kill()?;
+    run(&shell, &switchover(&endpoints, &["--force"])).await.map(drop)
+}
+
+#[tokio::test]
+async fn of_two_forced_switches_at_once_at_most_one_succeeds() -> Result<()> {
+    let mut primary = Cluster::start(1).await?;
+    let endpoints = primary.endpoints();
+    let (one, other) = tokio::try_join!(following(&endpoints, &[]), following(&endpoints, &[]))?;
+    let standbys = [client(&one)?, client(&other)?];
+    try_join_all(standbys.iter().map(wait_caught_up)).await?;
+    primary.node_mut(0).kill()?;
+    let mut request = SwitchoverRequest::default();
+    request.force = true;
+    let results = join_all(standbys.iter().map(|standby| standby.switch_over(&request))).await;
+    let refusals = Vec::from_iter(results.into_iter().filter_map(Result::err).map(|error| error.to_string()));
+    ensure!(!refusals.is_empty(), "both have taken over");
+    ensure!(refusals.iter().all(|text| text.contains("check `primary` failed")), "{refusals:?}");
+    Ok(())
+}
+
+#[tokio::test]
+async fn no_source_is_recovered_while_its_cluster_or_an_unnoticed_successor_serves() -> Result<()> {
+    let mut primary = Cluster::start(1).await?;
+    let id = cluster_id(&client(&primary)?).await?;
+    let endpoints = primary.endpoints();
+    let (successor, mut spare) = tokio::try_join!(following(&endpoints, &[]), following(&endpoints, &[]))?;
+    wait_caught_up(&client(&spare)?).await?;
+    spare.node_mut(0).kill()?;
+    let scratch = Scratch::durable()?;
+    let [file, empty] = ["backup", "empty"].map(|name| scratch.path().join(name).display().to_string());
+    let shell = Shell::at(&endpoints)?;
+    run(&shell, &["backup", &file]).await?;
+    let [of_member, of_spare] = [&primary, &spare].map(|it| it.nodes()[0].data_dir().display().to_string());
+    let sources = [
+        &["--data-dir", &of_spare][..],
+        &["--data-dir", &empty, "--from-backup", &file],
+        &["--data-dir", &of_member],
+    ];
+    let check_refused = async |sources: &[&[&str]], why: &str| {
+        for source in sources {
+            let error = refusal(&shell, 4, &[&["recover", "--cluster-id", &id], *source].concat()).await?;
+            ensure!(error.contains(why), "{error}");
+        }
+        Ok(())
+    };
+    check_refused(&sources[..2], "still runs").await?;
+    wait_caught_up(&client(&successor)?).await?;
+    primary.node_mut(0).kill()?;
+    run(&shell, &switchover(&successor.endpoints(), &["--force"])).await?;
+    check_refused(&sources, "has a successor, which runs at").await
+}
+
+#[tokio::test]
+async fn a_lost_revision_is_neither_read_nor_rolled_back_to() -> Result<()> {
+    let mut primary = Cluster::start(1).await?;
+    let mut standby = following(&primary.endpoints(), &[]).await?;
+    let kept = put(&client(&primary)?, "app/key", "kept").await?;
+    wait_value(&client(&standby)?, "app/key", "kept").await?;
+    standby.node_mut(0).kill()?;
+    let lost = put(&client(&primary)?, "app/key", "lost").await?;
+    primary.node_mut(0).kill()?;
+    standby.node_mut(0).start()?;
+    let shell = Shell::at(&standby.endpoints())?;
+    run(&shell, &switchover(&standby.endpoints(), &["--force"])).await?;
+
+    let at = |revision| ReadQuery { at_revision: Some(revision), ..ReadQuery::default() };
+    ensure!(get(&client(&standby)?, "app/key", &at(kept)).await? == "kept");
+    let read = get(&client(&standby)?, "app/key", &at(lost)).await;
+    ensure!(read.as_ref().is_err_and(|error| error.code() == Some(ErrorCode::RevisionCompacted)), "{read:?}");
+    let lost = lost.to_string();
+    for command in
+        [&["diff", "--prefix", "app/", &lost][..], &["rollback", "--prefix", "app/", "--to", &lost]]
+    {
+        let output = shell.run(&[&["config"], command].concat())?;
+        let error = String::from_utf8(output.stderr)?;
+        ensure!(!output.status.success() && error.contains("revision-compacted"), "{command:?}: {error}");
+    }
     Ok(())
 }
 

@@ -126,8 +126,10 @@ async fn a_forced_promotion_waits_out_the_leases_and_the_old_primary_shows_what_
     let dir = successor.data_dir();
     let promote = ["standby", "promote", &url, "--data-dir", &dir];
     ensure!(refusal(&shell, 4, &promote).await?.contains("--force"));
+    // The standby also knows the member's own address.
+    ensure!(refusal(&shell, 4, &[&promote[..], &["--force"]].concat()).await?.contains("--ignore primary"));
     let began = Instant::now();
-    let text = run(&shell, &[&promote[..], &["--force"]].concat()).await?;
+    let text = run(&shell, &[&promote[..], &["--force", "--ignore=primary"]].concat()).await?;
     ensure!(
         text.contains("at most the writes that were acknowledged after 20") && text.contains("first 1m30s"),
         "{text}"
