@@ -195,7 +195,7 @@ pub(super) fn routes() -> Vec<Route> {
         Route::post("/v1/cluster/succession", "handOver", "Name the cluster's only successor")
             .about(
                 "Standbys and `holdfast standby promote` send it. The cluster is then retired for good. With `retire`, it \
-                 needs the role `admin`. A standby answers a request with `force` itself, and passes any other on to its primary, \
+                 needs the role `admin`. A standby handles a request with `force` itself, and passes any other on to its primary, \
                  which needs cluster level 6.",
             )
             .administers().needs("backup")
