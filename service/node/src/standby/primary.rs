@@ -107,7 +107,9 @@ pub(super) async fn siblings(service: &Service, config: &StandbyConfig) -> Vec<S
         let answer = config.client_at(&endpoint, ASK_TIMEOUT).ok()?.succession().await.ok()?;
         let follows = answer.value.standby && Some(answer.value.cluster_id) == service.cluster_id();
         let is_ahead = follows && Some(service.revision().as_u64()) < answer.revision;
-        Some(Sibling { endpoint, is_ahead, is_switching: answer.value.switching })
+        // The state can have this node's own address, under the id of an earlier data directory.
+        let is_other = answer.served_by != Some(service.api_node_id().to_string());
+        is_other.then_some(Sibling { endpoint, is_ahead, is_switching: answer.value.switching })
     };
     join_all(service.raft.standby_addresses().into_iter().map(ask_at)).await.into_iter().flatten().collect()
 }
