@@ -82,7 +82,8 @@ def forward(node, http):
         response = http.send(
             httpx.Request(request.method, node + request.path, headers=request.headers.items(), content=request.body)
         )
-        return response.status_code, response.content, {"ETag": response.headers.get("ETag", "")}
+        headers = {"ETag": response.headers.get("ETag", ""), "Cluster-Id": response.headers["Cluster-Id"]}
+        return response.status_code, response.content, headers
 
     return send
 
