@@ -86,7 +86,7 @@ pub struct HandoverRequest {
     /// The revision that the cluster must have.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub revision: Option<u64>,
-    /// Only check the rights, the cluster level and the quorum.
+    /// Only check the rights, the cluster level and the quorum, or with `force`, only run its checks.
     #[serde(default)]
     pub dry_run: bool,
     /// The successor is a copy that a standby has made without its primary. That standby runs the checks of a forced switch, and

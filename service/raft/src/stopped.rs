@@ -92,16 +92,13 @@ impl StoppedNode {
     /// Returns the successor that its cluster has named, also if only its log has that.
     pub fn successor(&self) -> io::Result<Option<Successor>> {
         let mut successor = load_machine(&self.state)?.succession().successor.clone();
-        self.visit_unapplied(|entry| {
-            let Payload::Normal(proposal) = entry.payload else { return Ok(()) };
-            let proposal = Proposal::decode(&proposal.0).map_err(io::Error::other)?;
-            if let Command::Succession(SuccessionCommand::HandOver(handover)) = proposal.command {
+        for command in self.unapplied_succession()? {
+            if let SuccessionCommand::HandOver(handover) = command {
                 successor.get_or_insert(handover.successor);
-            } else if let Command::Succession(SuccessionCommand::TakeOver(_)) = proposal.command {
+            } else if let SuccessionCommand::TakeOver(_) = command {
                 successor = None;
             }
-            Ok(())
-        })?;
+        }
         Ok(successor)
     }
 
@@ -109,15 +106,26 @@ impl StoppedNode {
     pub fn standby_addresses(&self) -> io::Result<BTreeSet<String>> {
         let known = load_machine(&self.state)?.succession().standbys.clone();
         let mut addresses: BTreeSet<_> = known.into_iter().filter_map(|standby| standby.api).collect();
+        for command in self.unapplied_succession()? {
+            if let SuccessionCommand::NoteStandby { api, .. } = command {
+                addresses.extend(api);
+            }
+        }
+        Ok(addresses)
+    }
+
+    /// Returns the succession commands that only its log has.
+    fn unapplied_succession(&self) -> io::Result<Vec<SuccessionCommand>> {
+        let mut commands = Vec::new();
         self.visit_unapplied(|entry| {
             let Payload::Normal(proposal) = entry.payload else { return Ok(()) };
             let proposal = Proposal::decode(&proposal.0).map_err(io::Error::other)?;
-            if let Command::Succession(SuccessionCommand::NoteStandby { api, .. }) = proposal.command {
-                addresses.extend(api);
+            if let Command::Succession(command) = proposal.command {
+                commands.push(command);
             }
             Ok(())
         })?;
-        Ok(addresses)
+        Ok(commands)
     }
 
     /// Returns the leases of its state, and of the sessions that only its log has. It changes neither.

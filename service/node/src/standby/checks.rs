@@ -103,7 +103,7 @@ impl<'a> Checks<'a> {
             let endpoints = siblings.iter().filter(|it| is_so(it)).map(|it| it.endpoint.as_str());
             Some(Vec::from_iter(endpoints).join(" or ")).filter(|list| !list.is_empty())
         };
-        // Nobody knows the address of a promoted copy.
+        // The address of a promoted copy is unknown.
         let lineage = service.lineage();
         let copy = lineage.succession.successor.as_ref().filter(|named| named.api.is_none());
         let rival = if !serving.is_empty() {

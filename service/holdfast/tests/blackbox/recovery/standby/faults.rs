@@ -56,18 +56,11 @@ async fn a_rolled_back_primary_never_changes_its_standby_even_after_it_has_purge
     const SECRET: &str = "q7Zk2LmX9vTb4Rw8Ny1C";
     let (mut primary, mut standby) = following().await?;
     let far = client(&primary)?;
-    let scratch = Scratch::new()?;
-    let dir = primary.nodes()[0].data_dir().to_owned();
-    let copy = scratch.path().join("copy");
-    primary.node_mut(0).stop().await?;
-    ensure!(std::process::Command::new("cp").arg("-a").args([&dir, &copy]).status()?.success());
-    primary.node_mut(0).start()?;
+    let copy = copy_disk(&mut primary).await?;
     put(&far, "later", "write").await?;
     wait_value(&client(&standby)?, "later", "write").await?;
 
-    primary.node_mut(0).kill()?;
-    std::fs::remove_dir_all(&dir)?;
-    ensure!(std::process::Command::new("cp").arg("-a").args([&copy, &dir]).status()?.success());
+    roll_back_disk(&mut primary, &copy)?;
     // The restarts give its entries another term than those that it has lost.
     for _ in 0..2 {
         primary.node_mut(0).start()?;
@@ -97,19 +90,12 @@ async fn a_rolled_back_primary_with_the_same_term_never_changes_its_standby() ->
     for is_purged in [false, true] {
         let (mut primary, mut standby) = following().await?;
         let far = client(&primary)?;
-        let scratch = Scratch::new()?;
-        let dir = primary.nodes()[0].data_dir().to_owned();
-        let copy = scratch.path().join("copy");
-        primary.node_mut(0).stop().await?;
-        ensure!(std::process::Command::new("cp").arg("-a").args([&dir, &copy]).status()?.success());
-        primary.node_mut(0).start()?;
+        let copy = copy_disk(&mut primary).await?;
         put(&far, "later", "write").await?;
         wait_value(&client(&standby)?, "later", "write").await?;
         standby.node_mut(0).kill()?;
 
-        primary.node_mut(0).kill()?;
-        std::fs::remove_dir_all(&dir)?;
-        std::fs::rename(&copy, &dir)?;
+        roll_back_disk(&mut primary, &copy)?;
         primary.node_mut(0).start()?;
         for value in [SECRET, "two", "three"] {
             put(&far, "key", value).await?;
@@ -417,5 +403,27 @@ async fn a_standby_that_cannot_prove_its_log_whole_has_an_unknown_lag() -> Resul
     primary.node_mut(0).start()?;
     wait_caught_up(&near).await?;
     ensure!(status(&near).await?.lag_ms < YEAR_MS);
+    Ok(())
+}
+
+/// Stops a cluster's only node, copies its data directory, and starts it again.
+async fn copy_disk(cluster: &mut Cluster) -> Result<Scratch> {
+    let copy = Scratch::new()?;
+    cluster.node_mut(0).stop().await?;
+    copy_folder(cluster.nodes()[0].data_dir(), &copy.path().join("data"))?;
+    cluster.node_mut(0).start()?;
+    Ok(copy)
+}
+
+/// Kills that node, and puts the copy in place of its data directory.
+fn roll_back_disk(cluster: &mut Cluster, copy: &Scratch) -> Result<()> {
+    cluster.node_mut(0).kill()?;
+    let dir = cluster.nodes()[0].data_dir();
+    std::fs::remove_dir_all(dir)?;
+    copy_folder(&copy.path().join("data"), dir)
+}
+
+fn copy_folder(from: &std::path::Path, to: &std::path::Path) -> Result<()> {
+    ensure!(std::process::Command::new("cp").arg("-a").args([from, to]).status()?.success());
     Ok(())
 }
