@@ -25,6 +25,8 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
 /// The time for which an overflow connection accepts calls, and for which a connection that was asked to close may stay
 /// without a call.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
+/// The time for which a node that sends calls elsewhere delays the handshake of HTTP/2. It is below etcdctl's dial timeout of 2 s.
+const HANDSHAKE_DELAY: Duration = Duration::from_secs(1);
 /// The start of the preface of HTTP/2. No method of HTTP/1.1 that this port has starts like that.
 const HTTP2_START: &[u8] = b"PR";
 
@@ -82,6 +84,12 @@ impl EtcdApi {
         // A gRPC client keeps using every connection that it can open, and does not repeat a write elsewhere.
         if is_http2 && !node.is_open_member() {
             return Ok(());
+        }
+        if is_http2 {
+            // A client that lists both regions then begins with nodes that serve. etcd's Go client pauses for 500 ms after each
+            // refused keepalive, and gives a lease up if the first response takes a second more than its dial timeout.
+            let serves = tokio::time::timeout(HANDSHAKE_DELAY, node.drain().admission(Work::EtcdCall));
+            stop.run_until_cancelled(serves).await;
         }
         let stopping = CancellationToken::new();
         let closing = async {

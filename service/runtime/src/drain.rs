@@ -82,6 +82,11 @@ impl Drain {
         refusing.map_or(Serving::Closing, |state| state.serving())
     }
 
+    /// Resolves once the node admits such work, or is stopping.
+    pub async fn admission(&self, work: Work) {
+        drop(self.0.clone().wait_for(|state| state.serving().admits(work)).await);
+    }
+
     /// Whether the node is shutting down.
     pub fn is_leaving(&self) -> bool {
         DrainStage::TransferringLeadership <= self.0.borrow().stage

@@ -97,7 +97,9 @@ async fn it_serves_the_serializable_reads_of_etcd_clients() -> Result<()> {
         let request = RangeRequest { key: "key".into(), serializable, ..RangeRequest::default() };
         etcd.call::<_, RangeResponse>("/etcdserverpb.KV/Range", request)
     };
+    let began = Instant::now();
     ensure!(range(true).await?.count == 1);
+    ensure!(Duration::from_secs(1) <= began.elapsed(), "a client would not prefer the primary's connection");
     ensure!(range(false).await.is_err(), "it served a linearizable read");
     Ok(())
 }
