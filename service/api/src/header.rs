@@ -34,6 +34,8 @@ pub const TERM: &str = "Term";
 
 /// Internal request header: the API address of the standby that asks for the log.
 pub const STANDBY_ADDRESS: &str = "Standby-Address";
+/// Internal request header: the SHA-256 of the secret with which that standby's successor cluster will retire the primary.
+pub const STANDBY_SECRET_DIGEST: &str = "Standby-Secret-Digest";
 /// Internal request header: an entry of that standby's history, which its primary must have too.
 pub const STANDBY_MILESTONE: &str = "Standby-Milestone";
 

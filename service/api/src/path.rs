@@ -32,6 +32,8 @@ pub const CLUSTER_STATE: &str = "/v1/cluster/state";
 pub const CLUSTER_SUCCESSION: &str = "/v1/cluster/succession";
 /// Makes a standby the successor of its primary.
 pub const CLUSTER_SWITCHOVER: &str = "/v1/cluster/switchover";
+/// Tells a cluster that it is replaced.
+pub const CLUSTER_REPLACED: &str = "/v1/cluster/replaced";
 /// Prepares a standby to be added to the cluster that it follows.
 pub const CLUSTER_JOIN: &str = "/v1/cluster/join";
 /// Path of the committed log, for standbys.

@@ -1,4 +1,4 @@
-//! The replacement of one cluster by another: `/v1/cluster/succession`, `/v1/cluster/switchover` and `/v1/cluster/join`.
+//! The replacement of one cluster by another: `/v1/cluster/succession`, `switchover`, `join` and `replaced`.
 
 use serde::{Deserialize, Serialize};
 
@@ -33,13 +33,16 @@ pub struct SuccessorView {
     pub api: Option<String>,
     /// Whether that node is a standby that has yet to report its takeover.
     pub waiting: bool,
+    /// Whether it has taken over by force, and so may lack writes of the old cluster.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub forced: bool,
 }
 
 impl SuccessorView {
     /// Creates a successor that is not waiting, and has no address.
     #[must_use]
     pub const fn new(cluster_id: String, node_id: NodeId) -> Self {
-        Self { cluster_id, node_id, api: None, waiting: false }
+        Self { cluster_id, node_id, api: None, waiting: false, forced: false }
     }
 }
 
@@ -68,6 +71,63 @@ pub struct SuccessionView {
     /// The namespace of the node's ZooKeeper API, if it has that.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub zookeeper_namespace: Option<String>,
+    /// In a standby's response to a handover with `force`: what the copy needs to retire the primary.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub primary: Option<ContactView>,
+}
+
+/// The settings with which a successor calls the cluster that it has replaced.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
+#[non_exhaustive]
+pub struct ContactView {
+    /// The CAs of its certificates, in PEM.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ca: Option<String>,
+    /// The name in its certificates.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tls_name: Option<String>,
+    /// The secret that retires it. Only an administrator gets that.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub secret: Option<String>,
+}
+
+/// A successor's notice to all addresses at which a cluster that it has replaced may run.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
+#[non_exhaustive]
+pub struct ReplacedNotice {
+    /// Id of the replaced cluster.
+    pub cluster_id: String,
+    /// After a forced switch: the other successors of that cluster are replaced too, if their revision is below this one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub outranked_below: Option<u64>,
+    /// The sender.
+    pub successor: SuccessorView,
+    /// The secret whose digest a standby has left with that cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub secret: Option<String>,
+}
+
+impl ReplacedNotice {
+    /// Creates a notice for only that cluster, without a secret.
+    #[must_use]
+    pub const fn new(cluster_id: String, successor: SuccessorView) -> Self {
+        Self { cluster_id, outranked_below: None, successor, secret: None }
+    }
+}
+
+/// What remains to do after a successor's notice.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
+#[non_exhaustive]
+pub struct ReplacedView {
+    /// The id of the responding cluster, if it is replaced but does not accept the secret. It needs a handover with a token.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub needs_handover: Option<String>,
+    /// The API address of the successor that it has named, as `host:port`. That needs the notice too.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub successor_api: Option<String>,
 }
 
 /// A request to name the successor of a cluster. Standbys and `holdfast standby promote` send it.

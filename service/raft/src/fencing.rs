@@ -3,10 +3,11 @@
 //! A standby may have been promoted by force meanwhile. It then tries to retire its old primary several times a second, so a leader
 //! that waits briefly hears from it, if the network allows. So the old primary needs no credential for the standby, and no route to it.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use holdfast_core::NodeId;
-use holdfast_core::domain::{KnownStandby, Level};
+use holdfast_core::domain::{KnownStandby, Level, RetireRight};
 use holdfast_core::limits::STANDBYS_MAX;
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -70,7 +71,7 @@ impl Handle {
     }
 
     /// Returns the API addresses of the other standbys, as far as this node's state has them.
-    pub fn standby_addresses(&self) -> Vec<String> {
+    pub fn standby_addresses(&self) -> BTreeSet<String> {
         let own = self.status().node;
         let lineage = self.lineage();
         let others = lineage
@@ -82,16 +83,15 @@ impl Handle {
     }
 
     /// Returns whether the cluster should record that this standby follows it.
-    pub fn is_standby_note_due(&self, node: NodeId, api: Option<&str>) -> bool {
+    pub fn is_standby_note_due(&self, node: NodeId, api: Option<&str>, right: Option<&RetireRight>) -> bool {
         let standbys = &self.lineage().succession.standbys;
         let is_current = |known: &KnownStandby| self.is_recent(known, STANDBY_NOTE_PERIOD_MS);
-        // Standbys that share an address, or are too many, would otherwise displace each other at every poll.
-        let is_covered =
-            |known: &KnownStandby| known.api.as_deref() == api && (api.is_some() || known.node == node);
-        self.cluster_level() >= Level::SUCCESSION
-            && !self.is_retired()
-            && !standbys.iter().any(|known| is_current(known) && is_covered(known))
-            && !standbys.get(STANDBYS_MAX - 1).is_some_and(is_current)
+        let is_due = match standbys.iter().find(|known| known.node == node) {
+            Some(known) => !is_current(known) || known.api.as_deref() != api || known.right.as_ref() != right,
+            // Too many standbys would displace each other at every poll.
+            None => !standbys.get(STANDBYS_MAX - 1).is_some_and(is_current),
+        };
+        is_due && self.cluster_level() >= Level::SUCCESSION && !self.is_retired()
     }
 
     fn is_recent(&self, standby: &KnownStandby, age_ms_max: u64) -> bool {

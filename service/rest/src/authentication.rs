@@ -3,7 +3,7 @@
 use axum::extract::Request;
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
-use holdfast_api::ErrorCode;
+use holdfast_api::{ErrorCode, path};
 use holdfast_core::access::Actor;
 use holdfast_node::auth::{Authenticated, Credentials};
 use holdfast_node::front_end::ClientConnection;
@@ -27,7 +27,9 @@ pub(crate) struct Identified {
 
 /// Returns whether a route needs no credential. Any other path needs one, even if no route matches it.
 pub(crate) fn is_public(route: &str) -> bool {
+    // A successor's notice has its secret in its body.
     matches!(route.split('/').nth(1), Some("errors" | "docs" | "openapi.json"))
+        || route == path::CLUSTER_REPLACED
 }
 
 /// Authenticates a request, and then admits and handles it.
@@ -67,7 +69,7 @@ pub(crate) async fn identify(
         return Err(invalid_header(name.as_str(), "is reserved for requests between nodes"));
     }
     if is_public(route) {
-        // All readers of the documentation together get the share of one account.
+        // All callers of these routes together get the share of one account.
         let account = mode.is_enforced().then(Account::anonymous);
         return Ok(Identified { caller: Authenticated::anonymous(), account });
     }
@@ -154,9 +156,13 @@ mod tests {
     }
 
     #[test]
-    fn only_the_documentation_is_public() {
+    fn only_the_documentation_and_the_notice_of_a_successor_are_public() {
         for (route, _) in crate::router::routes().into_iter().chain(crate::access::routes()) {
-            assert_eq!(is_public(&route), !route.starts_with("/v1/"), "{route}");
+            assert_eq!(
+                is_public(&route),
+                !route.starts_with("/v1/") || route == "/v1/cluster/replaced",
+                "{route}"
+            );
         }
         assert!(!is_public("unmatched"));
     }

@@ -43,7 +43,8 @@ pub(crate) async fn log(State(app): State<Arc<App>>, request: Request) -> Result
     let after = after.ok_or_else(|| invalid("`after` must be the ID of an entry, as TERM-LEADER-INDEX"))?;
     let address = context.header(header::STANDBY_ADDRESS)?;
     let milestone = context.header(header::STANDBY_MILESTONE)?;
-    let batch = reader.log_after(standby(&query)?, address, after, milestone).await?;
+    let digest = context.header(header::STANDBY_SECRET_DIGEST)?;
+    let batch = reader.log_after(standby(&query)?, address, digest, after, milestone).await?;
     Ok(binary(Body::from(batch.value), header::LOG_BATCH, batch.revision))
 }
 

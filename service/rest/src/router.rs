@@ -131,6 +131,7 @@ pub(crate) fn routes() -> Vec<(String, MethodRouter<Arc<App>>)> {
         at("/v1/cluster/state", post(crate::operating::change)),
         at("/v1/cluster/succession", get(succession::get).post(succession::hand_over)),
         at("/v1/cluster/switchover", post(succession::switch_over)),
+        at("/v1/cluster/replaced", post(succession::replaced)),
         at("/v1/cluster/join", post(succession::join)),
         at("/v1/cluster/revision", post(crate::operating::raise_revision)),
         at("/v1/cluster/transfer-leader", post(cluster::transfer)),

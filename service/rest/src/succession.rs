@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use axum::extract::{Request, State};
 use axum::response::Response;
-use holdfast_api::succession::{HandoverRequest, JoinRequest, SwitchCheck, SwitchoverRequest};
+use holdfast_api::succession::{
+    HandoverRequest, JoinRequest, ReplacedNotice, SwitchCheck, SwitchoverRequest,
+};
 use holdfast_core::limits::{QUIET_MS_MAX, RAISED_REVISION_MAX};
 use holdfast_node::service::Revised;
 use http::{HeaderMap, StatusCode};
@@ -42,6 +44,13 @@ pub(crate) async fn hand_over(State(app): State<Arc<App>>, request: Request) -> 
     let (request, _) = request::json::<HandoverRequest>(&context, body).await?;
     check_names(&request.ignore)?;
     Ok(ok(&reader.hand_over(&request).await?))
+}
+
+/// `POST /v1/cluster/replaced`: retire the cluster with a standby's secret.
+pub(crate) async fn replaced(State(app): State<Arc<App>>, request: Request) -> Result<Response, ApiError> {
+    let (context, body) = Context::without_query(request)?;
+    let (notice, _) = request::json::<ReplacedNotice>(&context, body).await?;
+    Ok(ok(&app.service.accept_replacement(&context.caller, &notice).await?))
 }
 
 /// `POST /v1/cluster/switchover`: make this standby the successor of its primary.

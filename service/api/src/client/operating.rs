@@ -6,7 +6,10 @@ use crate::{
     client::{Answer, Call, Client, ClientError, Replay},
     operating::{OperatingRequest, OperatingView, RaiseRevisionRequest},
     path,
-    succession::{HandoverRequest, JoinRequest, SuccessionView, SwitchoverRequest, SwitchoverView},
+    succession::{
+        HandoverRequest, JoinRequest, ReplacedNotice, ReplacedView, SuccessionView, SwitchoverRequest,
+        SwitchoverView,
+    },
 };
 
 impl Client {
@@ -51,6 +54,18 @@ impl Client {
             Call::new(Method::POST, path::CLUSTER_SUCCESSION.to_owned(), Replay::ById).with_json(request),
         )
         .await
+    }
+
+    /// Retires the cluster at this client's endpoint, if the notice names it and has a secret that it accepts.
+    ///
+    /// # Errors
+    /// Any [`ClientError`].
+    pub async fn notify_replaced(
+        &self,
+        notice: &ReplacedNotice,
+    ) -> Result<Answer<ReplacedView>, ClientError> {
+        self.json(Call::new(Method::POST, path::CLUSTER_REPLACED.to_owned(), Replay::ById).with_json(notice))
+            .await
     }
 
     /// Makes the standby at this client's endpoint the successor of its primary. Succeeds without a change if it has become that.

@@ -79,8 +79,8 @@ pub use proposal::{FORMAT as PROPOSAL_FORMAT, ProposalError};
 pub use restore::{Lineage, RestoreKind};
 pub use settings::Settings;
 pub use succession::{
-    HandOver, KnownStandby, NewHistory, Predecessor, Replacement, Succession, SuccessionCommand,
-    SuccessionRejection, Successor, TakeOver,
+    Contact, HandOver, KnownStandby, NewHistory, Predecessor, Replacement, RetireRight, Succession,
+    SuccessionCommand, SuccessionRejection, Successor, TakeOver,
 };
 pub use tables::record::{FORMAT as ROW_FORMAT, carried_checksum};
 pub use tables::state_hash::{Recount, StateHash};

@@ -22,7 +22,7 @@ use crate::domain::entry::Entry;
 use crate::domain::sessions::session::Session;
 use crate::domain::tables::key::{KeyRange, KeyReader};
 use crate::domain::{
-    EndReason, Fault, OperatingState, Replacement, Table, Tables, tables::key, tables::record,
+    Contact, EndReason, Fault, OperatingState, Replacement, Table, Tables, tables::key, tables::record,
 };
 use crate::limits::{EXPIRE_OWNED_MAX, EXPIRE_SESSIONS_MAX, PAGE_ROWS_MAX};
 use crate::{NodeId, Revision};
@@ -38,8 +38,8 @@ pub struct Lineage {
     pub member: NodeId,
     /// Another cluster that it replaces, besides that of the backup.
     pub also_replaces: Option<String>,
-    /// The API URLs of the old cluster, if the copy is a standby's that is promoted by force. The new cluster retires it there.
-    pub followed_at: Vec<String>,
+    /// The way to the old cluster, if the copy is a standby's that is promoted by force. The new cluster retires it.
+    pub source: Contact,
 }
 
 /// The place from which the next step of a restore can continue, without a scan over the rows that it has deleted.
@@ -101,19 +101,13 @@ impl<T: Tables> Entry<'_, '_, T> {
         progress: &mut RestoreProgress,
     ) -> Result<bool, Fault> {
         let keeps_sessions = kind == RestoreKind::Switchover;
-        let replacement = match (keeps_sessions, lineage.followed_at.is_empty()) {
+        let replacement = match (keeps_sessions, lineage.source.endpoints.is_empty()) {
             (true, _) => Replacement::Planned,
             (false, false) => Replacement::Forced,
             (false, true) => Replacement::Restored,
         };
-        let Lineage { cluster_id, followed_at, also_replaces, .. } = lineage;
-        self.rename_cluster(
-            cluster_id,
-            replacement,
-            followed_at,
-            also_replaces.as_deref(),
-            lineage.revision,
-        )?;
+        let Lineage { cluster_id, source, also_replaces, .. } = lineage;
+        self.rename_cluster(cluster_id, replacement, source, also_replaces.as_deref(), lineage.revision)?;
         if !keeps_sessions && self.meta.revision < lineage.revision {
             self.inherit_revisions()?;
         }

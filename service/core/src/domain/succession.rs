@@ -13,6 +13,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use crate::access::Requester;
 use crate::domain::entry::Entry;
 use crate::domain::restore::RestoreProgress;
 use crate::domain::tables::record;
@@ -46,10 +47,31 @@ pub struct Succession {
 pub struct Predecessor {
     pub cluster_id: String,
     pub replacement: Replacement,
-    /// The API URLs at which a standby has followed it. Every later cluster tries to retire it there.
-    pub endpoints: Vec<String>,
+    pub contact: Contact,
     /// The first revision of the cluster that has replaced it by force. That outranks its successors with lower revisions.
     pub outranked_below: Option<Revision>,
+}
+
+/// All that a later cluster needs to retire a replaced one, so that it depends on no flag of a node.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Contact {
+    /// The API URLs at which a standby has followed that cluster.
+    pub endpoints: Vec<String>,
+    /// The CAs of their certificates, in PEM.
+    pub ca: Option<String>,
+    /// The name in those certificates.
+    pub tls_name: Option<String>,
+    /// The secret of that standby's [`RetireRight`]. Backups may have it, because it retires only what is replaced already.
+    pub secret: Option<String>,
+}
+
+/// The right of an administrator's standby to retire the cluster with a secret, which it reveals only at its takeover.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RetireRight {
+    /// A digest of the secret.
+    pub digest: String,
+    /// The administrator. The right ends with that one's credential or role.
+    pub holder: Requester,
 }
 
 impl Predecessor {
@@ -76,6 +98,7 @@ pub struct KnownStandby {
     pub node: NodeId,
     /// Its API address. Other standbys send their tokens there, so only an administrator can name one.
     pub api: Option<String>,
+    pub right: Option<RetireRight>,
     /// A recent time at which it followed.
     pub seen: LogTime,
 }
@@ -90,6 +113,8 @@ pub struct Successor {
     pub api: Option<String>,
     /// Whether that node is a standby that still needs this cluster's log, and takes over when it has applied the handover.
     pub is_waiting: bool,
+    /// Whether it has taken over by force, and so may lack writes of this cluster.
+    pub is_forced: bool,
 }
 
 /// A step of a succession. Add variants only at the end.
@@ -101,6 +126,7 @@ pub enum SuccessionCommand {
     NoteStandby {
         node: NodeId,
         api: Option<String>,
+        right: Option<RetireRight>,
     },
     /// Sets or removes the limit of new leases.
     LimitLeases {
@@ -128,8 +154,8 @@ pub struct TakeOver {
     pub key: Option<KeyFingerprint>,
     /// Present unless the cluster has handed over to that standby.
     pub forced: Option<NewHistory>,
-    /// The API URLs at which it has followed the cluster.
-    pub endpoints: Vec<String>,
+    /// The way to the old cluster.
+    pub contact: Contact,
 }
 
 /// The start of a successor that may lack writes and sessions of its predecessor.
@@ -190,14 +216,17 @@ impl Succession {
     }
 
     fn add_standby(&mut self, standby: KnownStandby) {
-        self.standbys
-            .retain(|other| other.node != standby.node && (other.api.is_none() || other.api != standby.api));
+        self.standbys.retain(|other| other.node != standby.node);
         self.standbys.insert(0, standby);
         self.standbys.truncate(STANDBYS_MAX);
     }
 
     fn add_predecessor(&mut self, predecessor: Predecessor) {
         self.predecessors.retain(|other| other.cluster_id != predecessor.cluster_id);
+        // A cluster that has handed over needs to hear only from its own successor.
+        for earlier in self.predecessors.iter_mut().filter(|it| it.replacement == Replacement::Planned) {
+            earlier.contact = Contact::default();
+        }
         self.predecessors.insert(0, predecessor);
         self.predecessors.truncate(PREDECESSORS_MAX);
     }
@@ -225,8 +254,13 @@ impl<T: Tables> Entry<'_, '_, T> {
         match command {
             SuccessionCommand::HandOver(handover) => return self.hand_over(handover),
             SuccessionCommand::TakeOver(takeover) => return self.take_over(takeover),
-            SuccessionCommand::NoteStandby { node, api } => {
-                let standby = KnownStandby { node: *node, api: api.clone(), seen: self.meta.time };
+            SuccessionCommand::NoteStandby { node, api, right } => {
+                let standby = KnownStandby {
+                    node: *node,
+                    api: api.clone(),
+                    right: right.clone(),
+                    seen: self.meta.time,
+                };
                 self.change_succession(|succession| succession.add_standby(standby))?;
             }
             SuccessionCommand::LimitLeases { ms } => {
@@ -261,17 +295,17 @@ impl<T: Tables> Entry<'_, '_, T> {
     }
 
     fn take_over(&mut self, takeover: &TakeOver) -> Result<Outcome, Fault> {
-        let TakeOver { cluster_id, node, key, forced, endpoints } = takeover;
+        let TakeOver { cluster_id, node, key, forced, contact } = takeover;
         if let Some(NewHistory { history_id, revision, quiet_ms }) = *forced {
             let revision = revision.max(self.meta.revision.next());
-            self.rename_cluster(cluster_id, Replacement::Forced, endpoints, None, revision)?;
+            self.rename_cluster(cluster_id, Replacement::Forced, contact, None, revision)?;
             let lineage = Lineage {
                 cluster_id: cluster_id.clone(),
                 history_id,
                 revision,
                 member: *node,
                 also_replaces: None,
-                followed_at: Vec::new(),
+                source: Contact::default(),
             };
             let mut progress = RestoreProgress::default();
             while self.restore_step(RestoreKind::Recovery, &lineage, &mut progress)? {
@@ -282,7 +316,7 @@ impl<T: Tables> Entry<'_, '_, T> {
             let quiet_until = self.meta.time.after_ms(quiet_ms);
             self.set_operating_state(OperatingState { is_retired: false, quiet_until })?;
         } else if self.succession.planned_for(*node).is_some() {
-            self.rename_cluster(cluster_id, Replacement::Planned, endpoints, None, self.meta.revision)?;
+            self.rename_cluster(cluster_id, Replacement::Planned, contact, None, self.meta.revision)?;
             self.set_operating_state(OperatingState { is_retired: false, ..*self.operating })?;
         } else {
             return Ok(Err(Rejection::Succession(SuccessionRejection::NoHandover)));
@@ -298,7 +332,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         &mut self,
         cluster_id: &str,
         replacement: Replacement,
-        endpoints: &[String],
+        contact: &Contact,
         other: Option<&str>,
         first_revision: Revision,
     ) -> Result<(), Fault> {
@@ -318,14 +352,14 @@ impl<T: Tables> Entry<'_, '_, T> {
                 succession.add_predecessor(Predecessor {
                     cluster_id: given_up,
                     replacement,
-                    endpoints: Vec::new(),
+                    contact: Contact::default(),
                     outranked_below: None,
                 });
             }
             succession.add_predecessor(Predecessor {
                 cluster_id: former,
                 replacement,
-                endpoints: endpoints.to_vec(),
+                contact: contact.clone(),
                 outranked_below: (replacement == Replacement::Forced).then_some(first_revision),
             });
         })

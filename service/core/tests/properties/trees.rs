@@ -45,7 +45,7 @@ fn a_restore_leaves_a_whole_tree_without_sessions() {
             &mut replica,
             &Lineage {
                 also_replaces: None,
-                followed_at: Vec::new(),
+                source: holdfast_core::domain::Contact::default(),
                 cluster_id: "new".to_owned(),
                 history_id: 7,
                 revision,

@@ -7,7 +7,7 @@ use holdfast_api::ErrorCode;
 use holdfast_api::client::{AttemptError, ClientError};
 use holdfast_api::cluster::NodeId;
 use holdfast_api::query::{Consistency, SnapshotQuery};
-use holdfast_api::succession::{HandoverRequest, SuccessorView, SwitchCheck};
+use holdfast_api::succession::{ContactView, HandoverRequest, SuccessorView, SwitchCheck};
 use holdfast_api::terminal::printable;
 use holdfast_cli::progress::ByteProgress;
 use holdfast_cli::switchover::SwitchoverArgs;
@@ -157,7 +157,7 @@ pub(super) async fn promote(args: &PromoteArgs, target: &ClientTarget) -> Result
     }
     drop(progress);
     if let Some(handover) = &mut forced {
-        ask_standby(target, handover, false).await?;
+        promotion.set_contact(ask_standby(target, handover, false).await?);
     }
     let promoted = promotion.finish().map_err(failed)?;
     complete_handover(cluster, target).await?;
@@ -198,18 +198,21 @@ async fn complete_handover(cluster: &NewClusterArgs, target: &ClientTarget) -> R
     Ok(node.cluster_id)
 }
 
-/// Has the standby run the checks of a forced switch for its copy.
+/// Has the standby run the checks of a forced switch for its copy. Returns how that can retire the primary.
 async fn ask_standby(
     target: &ClientTarget,
     request: &mut HandoverRequest,
     is_dry_run: bool,
-) -> Result<(), Fatal> {
+) -> Result<ContactView, Fatal> {
     request.dry_run = is_dry_run;
     match target.client().with_attempt_timeout(RELAY_TIMEOUT).hand_over(request).await {
-        Ok(_) => Ok(()),
+        Ok(admitted) => Ok(admitted.value.primary.unwrap_or_default()),
         Err(error) if error.is_unsupported() => {
             let is_due = is_dry_run && !request.ignore.contains(&SwitchCheck::Primary);
-            if is_due { check_primary_is_out(target).await } else { Ok(()) }
+            if is_due {
+                check_primary_is_out(target).await?;
+            }
+            Ok(ContactView::default())
         }
         Err(ClientError::Problem(problem)) if problem.code() == ErrorCode::NotCaughtUp => {
             let advice = "mend the cause, and repeat the command";

@@ -8,7 +8,9 @@ use std::sync::Arc;
 
 use holdfast_api::succession::SuccessorView;
 use holdfast_core::access::{Kind, Policy};
-use holdfast_core::domain::{Command, KeyFingerprint, Level, Lineage, OperatingCommand, RestoreKind};
+use holdfast_core::domain::{
+    Command, Contact, KeyFingerprint, Level, Lineage, OperatingCommand, RestoreKind,
+};
 use holdfast_core::{NamespaceName, NodeId, Revision};
 use holdfast_raft::{self as raft, OldLeases};
 use holdfast_runtime::seeded_bugs::{self, SeededBug};
@@ -142,8 +144,8 @@ pub(super) struct NewCluster<'a> {
     /// The cluster of the data that the directory replaces.
     replaced_cluster: Option<String>,
     pub(super) replaced_leases: ReplacedLeases,
-    /// As [`Lineage::followed_at`].
-    pub(super) followed_at: Vec<String>,
+    /// As [`Lineage::source`].
+    pub(super) source: Contact,
 }
 
 impl<'a> NewCluster<'a> {
@@ -169,7 +171,7 @@ impl<'a> NewCluster<'a> {
             cluster_id,
             replaced_cluster,
             replaced_leases: ReplacedLeases::None,
-            followed_at: Vec::new(),
+            source: Contact::default(),
         })
     }
 
@@ -194,7 +196,7 @@ impl<'a> NewCluster<'a> {
             revision: self.request.first_revision(last, taken)?,
             member: self.identity.node_id,
             also_replaces: self.replaced_cluster.clone(),
-            followed_at: self.followed_at.clone(),
+            source: self.source.clone(),
         })
     }
 

@@ -1,6 +1,6 @@
 //! Makes the data directory of a new cluster from a standby's backup, which is read only once.
 
-use holdfast_api::succession::HandoverRequest;
+use holdfast_api::succession::{ContactView, HandoverRequest};
 use holdfast_core::domain::RestoreKind;
 use holdfast_storage::data_dir::Occupant;
 
@@ -38,6 +38,15 @@ impl<'a> Promotion<'a> {
         Some(HandoverRequest::new(self.source.clone(), self.new.as_ref()?.as_successor()))
     }
 
+    /// Records how a copy that is promoted by force can retire the primary.
+    pub fn set_contact(&mut self, ContactView { ca, tls_name, secret, .. }: ContactView) {
+        if let Some(new) = &mut self.new {
+            new.source.ca = ca;
+            new.source.tls_name = tls_name;
+            new.source.secret = secret;
+        }
+    }
+
     /// Completes the directory. Blocks.
     pub fn finish(self) -> Result<Restoration, RestoreError> {
         let backup = self.unpacker.finish()?;
@@ -63,7 +72,7 @@ fn begin<'a>(request: &'a RestoreRequest<'a>, manifest: &Manifest) -> Result<New
     }
     let mut new = NewCluster::begin(request, manifest.encrypted_at_rest)?;
     if request.kind != RestoreKind::Switchover {
-        new.followed_at.clone_from(&standby.endpoints);
+        new.source.endpoints.clone_from(&standby.endpoints);
     }
     Ok(new)
 }

@@ -39,6 +39,10 @@ pub struct StandbyConfig {
     pub endpoints: Vec<String>,
     /// The credentials and TLS settings for them.
     pub client: ClientBuilder,
+    /// The file of the CAs in those settings.
+    pub ca_file: Option<PathBuf>,
+    /// The name that they expect in a certificate.
+    pub tls_name: Option<String>,
     /// Whether it may store the data of an encrypted primary unencrypted.
     pub allows_plaintext: bool,
 }
@@ -65,14 +69,14 @@ impl StandbyArgs {
             client = client.token_file(&path).map_err(unusable)?;
         }
         let mut tls = None;
-        if let Some(path) = ca_file {
+        if let Some(path) = &ca_file {
             let unusable =
                 |error| ConfigError::invalid("standby-ca-file", path.display(), format!("{error}"));
-            tls = Some(TlsOptions::default().ca_file(&path).map_err(unusable)?);
+            tls = Some(TlsOptions::default().ca_file(path).map_err(unusable)?);
         }
-        if let Some(name) = tls_name {
-            let unusable = |error| ConfigError::invalid("standby-tls-name", &name, format!("{error}"));
-            tls = Some(tls.unwrap_or_default().server_name(&name).map_err(unusable)?);
+        if let Some(name) = &tls_name {
+            let unusable = |error| ConfigError::invalid("standby-tls-name", name, format!("{error}"));
+            tls = Some(tls.unwrap_or_default().server_name(name).map_err(unusable)?);
         }
         if let Some(tls) = tls {
             client = client.tls(tls);
@@ -85,6 +89,8 @@ impl StandbyArgs {
         Ok(Some(StandbyConfig {
             endpoints: checked.endpoints().map(str::to_owned).collect(),
             client,
+            ca_file,
+            tls_name,
             allows_plaintext: self.standby_plaintext.or(file.standby_plaintext) == Some(true),
         }))
     }

@@ -240,7 +240,7 @@ fn pack<P>(
         manifest.standby = standby;
         manifest.addresses = Some(NodeAddresses {
             voters: service.raft.voter_addresses(),
-            standbys: service.raft.standby_addresses(),
+            standbys: Vec::from_iter(service.raft.standby_addresses()),
         });
         manifest.enforced = service.config.access_mode.is_enforced();
         let revision = manifest.revision;

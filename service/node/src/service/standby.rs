@@ -9,6 +9,7 @@ use holdfast_core::NodeId;
 use holdfast_core::domain::{Command, SuccessionCommand};
 use holdfast_raft::{EntryId, Milestone};
 
+use crate::auth::grant_retire_right;
 use crate::service::backup::backup_request;
 use crate::service::status::api_id;
 use crate::service::succession::is_address;
@@ -63,6 +64,7 @@ impl BackupReader<'_> {
         self,
         standby: NodeId,
         api: Option<&str>,
+        secret_digest: Option<&str>,
         after: EntryId,
         milestone: Option<&str>,
     ) -> Result<Revised<Bytes>> {
@@ -74,9 +76,14 @@ impl BackupReader<'_> {
             tokio::time::timeout(CONFIRM_TIMEOUT, Box::pin(service.apply_committed_for_copy(caller)));
         let confirmed =
             matches!(confirming.await, Ok(Ok(()))).then(|| service.raft.applied().index).flatten();
-        let api = api.filter(|api| is_address(api) && self.may_name_addresses());
-        if confirmed.is_some() && service.raft.is_standby_note_due(standby, api) {
-            let note = SuccessionCommand::NoteStandby { node: standby, api: api.map(str::to_owned) };
+        let is_admin = self.is_admin();
+        // Other standbys send their tokens to that address.
+        let api = api.filter(|api| is_admin && is_address(api));
+        let right = secret_digest
+            .filter(|_| is_admin)
+            .map(|digest| grant_retire_right(&caller.authenticated, digest));
+        if confirmed.is_some() && service.raft.is_standby_note_due(standby, api, right.as_ref()) {
+            let note = SuccessionCommand::NoteStandby { node: standby, api: api.map(str::to_owned), right };
             let note = Propose::new(Command::Succession(note), None);
             // The next poll tries again.
             let _ = tokio::time::timeout(CONFIRM_TIMEOUT, Box::pin(service.propose_own(&note))).await;

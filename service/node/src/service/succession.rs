@@ -3,7 +3,9 @@
 use std::sync::Arc;
 
 use holdfast_api::operating::OperatingView;
-use holdfast_api::succession::{HandoverRequest, PredecessorView, SuccessionView, SuccessorView};
+use holdfast_api::succession::{
+    HandoverRequest, PredecessorView, ReplacedNotice, ReplacedView, SuccessionView, SuccessorView,
+};
 use holdfast_core::access::{Need, Requester};
 use holdfast_core::domain::{
     Command, HandOver, Level, Predecessor, Rejection, Replacement, SuccessionCommand, SuccessionRejection,
@@ -38,6 +40,7 @@ pub(crate) fn successor_view(successor: &Successor) -> SuccessorView {
     let mut view = SuccessorView::new(successor.cluster_id.clone(), api_id(successor.node));
     view.api.clone_from(&successor.api);
     view.waiting = successor.is_waiting;
+    view.forced = successor.is_forced;
     view
 }
 
@@ -57,6 +60,7 @@ fn checked_successor(view: &SuccessorView) -> Result<Successor> {
         node: NodeId::new(view.node_id.0).map_err(|error| invalid(&error.to_string()))?,
         api: view.api.clone(),
         is_waiting: view.waiting,
+        is_forced: view.forced,
     })
 }
 
@@ -88,6 +92,48 @@ impl Service {
             && self.lineage().succession.successor.as_ref().is_some_and(|it| !it.is_waiting)
     }
 
+    /// Retires this cluster for good if a successor's notice names it. The notice's secret is the only credential.
+    pub async fn accept_replacement(
+        &self,
+        caller: &Caller,
+        notice: &ReplacedNotice,
+    ) -> Result<Revised<ReplacedView>> {
+        let mut view = ReplacedView::default();
+        let succession = Arc::clone(&self.lineage().succession);
+        let is_outranked = succession.predecessors.iter().any(|old| old.cluster_id == notice.cluster_id)
+            && Some(self.revision().as_u64()) < notice.outranked_below;
+        let is_named = |own: &String| !self.raft.is_standby() && (*own == notice.cluster_id || is_outranked);
+        let Some(own) = self.cluster_id().filter(is_named) else { return Ok(self.revised(view)) };
+
+        let holder =
+            notice.secret.as_deref().and_then(|secret| self.holder_of(secret, &caller.authenticated));
+        let awaits_sender =
+            |named: &Successor| named.is_waiting && api_id(named.node) == notice.successor.node_id;
+        match (succession.successor.as_ref().filter(|named| !awaits_sender(named)), holder) {
+            (Some(named), holder) => view.successor_api = holder.and_then(|_| named.api.clone()),
+            (None, None) => view.needs_handover = Some(own),
+            (None, Some(holder)) => {
+                let caller = Caller::new(holder, Arc::clone(&caller.permit));
+                let mut handover = HandoverRequest::new(own, notice.successor.clone());
+                handover.retire = true;
+                Box::pin(self.backup_reader(&caller).await?.hand_over(&handover)).await?;
+            }
+        }
+        Ok(self.revised(view))
+    }
+
+    /// Returns the administrator whose standby has this secret, as the sender of an anonymous request.
+    fn holder_of(&self, secret: &str, anonymous: &Authenticated) -> Option<Authenticated> {
+        let succession = Arc::clone(&self.lineage().succession);
+        succession.standbys.iter().filter_map(|standby| standby.right.as_ref()).find_map(|right| {
+            let identity = self.auth.identity_of_holder(right, secret)?;
+            let requester =
+                Requester { is_enforced: self.config.access_mode.is_enforced(), ..right.holder.clone() };
+            self.check_privilege(&identity, &requester, Need::Admin).ok()?;
+            Some(anonymous.acting_as(requester, identity))
+        })
+    }
+
     /// Checks that the cluster of this node's state has no successor. A client that lists both then goes on to that.
     pub(super) fn check_no_successor(&self) -> Result<()> {
         if self.lineage().succession.successor.is_some() { Err(Rejection::Retired.into()) } else { Ok(()) }
@@ -110,8 +156,8 @@ impl Service {
 }
 
 impl BackupReader<'_> {
-    /// Returns whether the caller may name an address to which standbys then send their tokens. Those can be an administrator's.
-    pub(super) fn may_name_addresses(self) -> bool {
+    /// Returns whether the caller is an administrator too.
+    pub(super) fn is_admin(self) -> bool {
         let Authenticated { identity, requester, .. } = &self.caller.authenticated;
         self.service.check_privilege(identity, requester, Need::Admin).is_ok()
     }
@@ -126,7 +172,8 @@ impl BackupReader<'_> {
     pub async fn hand_over(self, request: &HandoverRequest) -> Result<Revised<SuccessionView>> {
         let Self { service, caller } = self;
         let mut successor = checked_successor(&request.successor)?;
-        successor.api.take_if(|_| !self.may_name_addresses());
+        // Standbys send their tokens to that address, and those can be an administrator's.
+        successor.api.take_if(|_| !self.is_admin());
         let handover =
             HandOver { successor, may_retire: request.retire, revision: request.revision.map(Revision::new) };
         let operation = Succeed {
@@ -140,7 +187,7 @@ impl BackupReader<'_> {
         let access = AccessRequest::Privileged { need: operation.need(), action, resource };
         let audited = service.authorize(caller, access).await?;
         if request.force {
-            return audited.finish(Box::pin(service.admit_forced_copy(request)).await);
+            return audited.finish(Box::pin(service.admit_forced_copy(request, self.is_admin())).await);
         }
         if service.raft.is_standby() && !request.retire {
             return audited.finish(Box::pin(service.relay_handover(request)).await);

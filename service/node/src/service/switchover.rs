@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use holdfast_api::client::ClientError;
 use holdfast_api::succession::{
-    HandoverRequest, JoinRequest, SuccessionView, SuccessorView, SwitchoverRequest, SwitchoverView,
+    ContactView, HandoverRequest, JoinRequest, SuccessionView, SuccessorView, SwitchoverRequest,
+    SwitchoverView,
 };
 use holdfast_api::terminal::printable;
 use holdfast_api::{Applied, ErrorCode};
@@ -273,6 +274,7 @@ impl Service {
     pub(super) async fn admit_forced_copy(
         &self,
         request: &HandoverRequest,
+        is_admin: bool,
     ) -> Result<Revised<SuccessionView>> {
         let _only_one = self.following.switching.lock().await;
         if !self.raft.is_standby() {
@@ -287,10 +289,16 @@ impl Service {
         if !self.raft.is_standby() {
             return Err(refused("this standby has taken over"));
         }
+        let mut view = self.succession_view();
         if !request.dry_run {
             standby::note_promotion(self, &appending).await.map_err(refused)?;
+            let contact = standby::contact_of_primary(self).await;
+            let primary = view.primary.insert(ContactView::default());
+            primary.ca = contact.ca;
+            primary.tls_name = contact.tls_name;
+            primary.secret = contact.secret.filter(|_| is_admin);
         }
-        Ok(self.revised(self.succession_view()))
+        Ok(self.revised(view))
     }
 
     /// Makes this standby a node that waits to be added to the cluster that it follows. It keeps its log and its state.

@@ -1,200 +1,242 @@
 //! Tells the clusters that this one has replaced that it runs. After a forced takeover, that retires the old primary, and any earlier
 //! successor of it too. The duty is part of the state, so it passes to all members and to all later clusters.
 //!
-//! The calls are frequent, because a cluster that returns from an outage waits only briefly for them.
+//! Every address gets the same notice, and the node there decides whether it is meant. The notices never end, because a replaced
+//! cluster can return at any time, even from a copy of its disks. They are frequent, because it then waits only briefly for them.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::{join_all, select_all};
+use futures_util::StreamExt as _;
+use futures_util::future::join_all;
+use futures_util::stream::FuturesUnordered;
 use holdfast_api::ErrorCode;
 use holdfast_api::client::{Client, ClientBuilder, ClientError, TlsOptions};
 use holdfast_api::operating::{OperatingChange, OperatingRequest};
-use holdfast_api::succession::{HandoverRequest, SuccessionView, SuccessorView};
+use holdfast_api::succession::{HandoverRequest, ReplacedNotice, SuccessorView};
 use holdfast_api::terminal::printable;
+use holdfast_core::Revision;
 use holdfast_core::domain::{Predecessor, Replacement};
+use tokio::sync::mpsc;
 use tokio::time::sleep;
 
-use crate::config::{NodeConfig, StandbyConfig};
+use super::primary::{configured_ca, url_like};
+use crate::config::NodeConfig;
 use crate::service::Service;
 
-/// The pause between two calls to an endpoint that gives no answer.
-const PERIOD: Duration = Duration::from_millis(250);
-/// The timeout of a call. A short one replaces a connection attempt that began while the network was down.
-const CALL_TIMEOUT: Duration = Duration::from_secs(1);
+/// The pause between two calls to an endpoint that gives no response.
+const SILENT_PAUSE: Duration = Duration::from_millis(250);
+/// The pause after a response that leaves nothing to do.
+const SETTLED_PAUSE: Duration = Duration::from_secs(1);
 /// The pause after a rejection, which only an administrator can mend.
 const REJECTED_PAUSE: Duration = Duration::from_secs(5);
+/// The timeout of a call. A short one replaces a connection attempt that began while the network was down.
+const CALL_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The calls to one replaced cluster, with one credential.
+/// The calls about one replaced cluster.
 struct Fence<'a> {
     service: &'a Service,
-    config: StandbyConfig,
     old: &'a Predecessor,
+    /// Takes the API addresses of its other successors.
+    rivals: mpsc::UnboundedSender<String>,
 }
 
-/// Runs until the replaced clusters are retired for good.
+/// Runs for the life of the node.
 pub(crate) async fn retire_predecessors(service: Arc<Service>) {
+    // Until then, the duty is its primary's.
+    service.raft.wait_until_member().await;
     // A node that joins gets the state later.
     let mut lineage = service.raft.watch_lineage();
     let known = lineage.wait_for(|lineage| !lineage.succession.predecessors.is_empty()).await;
     let Ok(succession) = known.map(|lineage| Arc::clone(&lineage.succession)) else { return };
-    let due = succession.predecessors.iter().enumerate().filter(|(age, old)| {
-        !old.endpoints.is_empty() && (*age == 0 || old.replacement == Replacement::Forced)
-    });
-    join_all(due.map(|(age, old)| retire_predecessor(&service, old, age == 0))).await;
+    let due = succession.predecessors.iter().filter(|old| !old.contact.endpoints.is_empty());
+    join_all(due.map(|old| retire_predecessor(&service, old))).await;
 }
 
-async fn retire_predecessor(service: &Service, old: &Predecessor, is_last: bool) {
-    let fences = Vec::from_iter(credentials(service, old).into_iter().map(|client| Fence {
-        service,
-        config: StandbyConfig { endpoints: old.endpoints.clone(), client, allows_plaintext: false },
-        old,
-    }));
-    // Only the cluster that has taken over knows its rivals. For a later one, they would include its own source.
-    let has_rivals = is_last && old.replacement == Replacement::Forced;
-    let retire_all = async |fence: &Fence<'_>| {
-        if has_rivals { fence.retire_with_rivals().await } else { drop(fence.retire_primary().await) }
-    };
-    if !fences.is_empty() {
-        select_all(fences.iter().map(|fence| Box::pin(retire_all(fence)))).await;
+async fn retire_predecessor(service: &Service, old: &Predecessor) {
+    let (rivals, mut named) = mpsc::unbounded_channel();
+    let fence = Fence { service, old, rivals };
+    // Any standby may have been promoted unnoticed.
+    service.raft.standby_addresses().into_iter().for_each(|api| fence.add_rival(api));
+    let mut endpoints = BTreeSet::from_iter(old.contact.endpoints.iter().cloned());
+    let mut calls = FuturesUnordered::from_iter(endpoints.iter().map(|url| fence.notify(url.clone())));
+    loop {
+        tokio::select! {
+            biased;
+            Some(api) = named.recv() => {
+                let url = url_like(&old.contact.endpoints, &api);
+                if endpoints.insert(url.clone()) {
+                    calls.push(fence.notify(url));
+                }
+            }
+            ended = calls.next() => if ended.is_none() {
+                return;
+            },
+        }
     }
-}
-
-/// Returns the settings that may work for a replaced cluster: those of a standby, and those of this node's own administrator.
-fn credentials(service: &Service, old: &Predecessor) -> Vec<ClientBuilder> {
-    let NodeConfig { standby, tls, admin_token_file, .. } = &service.config;
-    let of_standby = standby.as_ref().map(|standby| standby.client.clone());
-    let anonymous = Client::builder(&old.endpoints);
-    // The admin token goes only to a server that this node's own CA has certified.
-    let is_secure = old.endpoints.iter().all(|url| url.starts_with("https://"));
-    let own =
-        tls.as_ref().zip(admin_token_file.as_ref()).filter(|_| is_secure).and_then(|(tls, token_file)| {
-            let trust = TlsOptions::default().ca_file(&tls.ca).ok()?.server_name(&tls.name).ok()?;
-            anonymous.clone().tls(trust).token_file(token_file).ok()
-        });
-    let given = Vec::from_iter(of_standby.into_iter().chain(own));
-    if given.is_empty() { vec![anonymous] } else { given }
 }
 
 impl Fence<'_> {
-    /// Retires the old primary, and what has replaced it before at its own address or at that of a standby.
-    async fn retire_with_rivals(&self) {
-        let primary = async {
-            let client = self.retire_primary().await;
-            // It may have handed over to a standby that this node has never heard of.
-            let named = client.succession().await.ok().and_then(|answer| answer.value.successor);
-            if let Some(api) = named.and_then(|named| named.api) {
-                self.retire_rival(self.config.url_of(&api)).await;
-            }
-        };
-        let standbys = self.service.raft.standby_addresses().into_iter().map(|api| self.config.url_of(&api));
-        let places = standbys.chain(self.config.endpoints.iter().cloned());
-        tokio::join!(primary, join_all(places.map(|endpoint| self.retire_rival(endpoint))));
+    fn is_forced(&self) -> bool {
+        self.old.replacement == Replacement::Forced
     }
 
-    /// Returns a client for the node that has confirmed the retirement.
-    async fn retire_primary(&self) -> Client {
-        let retire_at = async |endpoint: &String| {
-            loop {
-                let client = self.client_at(endpoint).await;
-                if self.retire(&client, &self.old.cluster_id).await {
-                    return client;
+    fn add_rival(&self, api: String) {
+        if self.is_forced() {
+            // The receiver outlives this.
+            drop(self.rivals.send(api));
+        }
+    }
+
+    fn successor(&self) -> SuccessorView {
+        let mut view =
+            SuccessorView::new(self.service.cluster_id().unwrap_or_default(), self.service.api_node_id());
+        view.api = Some(self.service.config.api_advertised.clone());
+        view.forced = self.is_forced();
+        view
+    }
+
+    /// Sends notices to one endpoint. It ends only once it has retired a cluster that is too old to record its successor.
+    async fn notify(&self, endpoint: String) {
+        let mut notice = ReplacedNotice::new(self.old.cluster_id.clone(), self.successor());
+        notice.outranked_below = self.old.outranked_below.map(Revision::as_u64);
+        notice.secret.clone_from(&self.old.contact.secret);
+        // Nothing can be reached at an invalid address.
+        while let Ok(client) = self.anonymous().endpoints([&endpoint]).deadline(CALL_TIMEOUT).build() {
+            let unretired = loop {
+                match client.notify_replaced(&notice).await.map(|response| response.value) {
+                    Ok(view) if view.needs_handover.is_some() => break view.needs_handover,
+                    Ok(view) => view.successor_api.into_iter().for_each(|api| self.add_rival(api)),
+                    // A node of 0.3.0 lacks the route.
+                    Err(error) if is_rejection(&error) => break Some(self.old.cluster_id.clone()),
+                    Err(_) => break None,
                 }
-            }
-        };
-        let (client, ..) =
-            select_all(self.config.endpoints.iter().map(|endpoint| Box::pin(retire_at(endpoint)))).await;
-        tracing::info!(cluster_id = self.old.cluster_id, "the replaced cluster is retired");
-        client
-    }
-
-    /// Retires the cluster at an endpoint if that is an earlier successor of the same primary. Of two forced ones, the later
-    /// has the higher revisions, so they never retire each other.
-    async fn retire_rival(&self, endpoint: String) {
-        loop {
-            let client = self.client_at(&endpoint).await;
-            let Ok(answer) = client.succession().await else {
-                sleep(PERIOD).await;
+                self.report(&endpoint, None);
+                sleep(SETTLED_PAUSE).await;
+            };
+            let Some(cluster_id) = unretired else {
+                self.report(&endpoint, None);
+                sleep(SILENT_PAUSE).await;
                 continue;
             };
-            let view = answer.value;
-            if view.standby && view.cluster_id == self.old.cluster_id {
-                // It may yet apply a handover.
-                sleep(PERIOD).await;
-                continue;
-            }
-            let is_rival = !view.standby
-                && self.service.cluster_id().as_ref() != Some(&view.cluster_id)
-                && view.predecessors.iter().any(|theirs| theirs.cluster_id == self.old.cluster_id)
-                && !self.is_own_successor(&view)
-                && answer.revision < Some(self.service.revision().as_u64());
-            if !is_rival || self.retire(&client, &view.cluster_id).await {
-                return;
-            }
+            let pause = match self.retire_with_token(&endpoint, &cluster_id).await {
+                Ok(Retired::ForGood) => SETTLED_PAUSE,
+                Ok(Retired::UntilResumed) => return self.report(&endpoint, None),
+                // The address leads to another cluster of 0.3.0.
+                Err(Some(error)) if error.code() == Some(ErrorCode::InvalidField) => REJECTED_PAUSE,
+                Err(Some(error)) => {
+                    self.report(&endpoint, Some(&error.to_string()));
+                    REJECTED_PAUSE
+                }
+                Err(None) => SILENT_PAUSE,
+            };
+            sleep(pause).await;
         }
     }
 
-    fn is_own_successor(&self, view: &SuccessionView) -> bool {
-        let own = self.service.cluster_id();
-        view.predecessors.iter().any(|theirs| Some(&theirs.cluster_id) == own.as_ref())
-    }
-
-    async fn client_at(&self, endpoint: &str) -> Client {
-        match self.config.client_at(endpoint, CALL_TIMEOUT) {
-            Ok(client) => client,
-            // Nothing can be reached at an invalid address.
-            Err(_) => std::future::pending().await,
+    /// Returns the settings for a call without a token.
+    fn anonymous(&self) -> ClientBuilder {
+        let contact = &self.old.contact;
+        let builder = Client::builder(&contact.endpoints);
+        // The flag can have a CA that the old cluster has got since.
+        let cas = Vec::from_iter(contact.ca.clone().into_iter().chain(configured_ca(self.service)));
+        let mut trust = TlsOptions::default().ca_pem(cas.join("\n").as_bytes()).ok();
+        if let Some(name) = &contact.tls_name {
+            trust = trust.unwrap_or_default().server_name(name).ok();
+        }
+        match trust.filter(|_| self.is_secure()) {
+            Some(trust) => builder.tls(trust),
+            None => builder,
         }
     }
 
-    /// Makes one attempt, and pauses if it fails. Returns whether the cluster is retired.
-    async fn retire(&self, client: &Client, cluster_id: &str) -> bool {
-        let mut successor =
-            SuccessorView::new(self.service.cluster_id().unwrap_or_default(), self.service.api_node_id());
-        successor.api = Some(self.service.config.api_advertised.clone());
-        let mut request = HandoverRequest::new(cluster_id.to_owned(), successor);
-        request.retire = self.old.replacement == Replacement::Forced;
-        let rejection = match call(client, &request).await {
-            Ok(()) => None,
-            // It has a successor, so it is retired for good.
-            Err(error) if error.code() == Some(ErrorCode::MembershipChanged) => None,
-            Err(ClientError::Problem(problem)) if problem.status() < 500 => Some(problem),
-            Err(_) => {
-                sleep(PERIOD).await;
-                return false;
+    fn is_secure(&self) -> bool {
+        self.old.contact.endpoints.iter().all(|url| url.starts_with("https://"))
+    }
+
+    /// Returns the settings with a token that a replaced cluster may accept: a standby's, and that of this node's administrator.
+    fn credentials(&self) -> Vec<ClientBuilder> {
+        let NodeConfig { standby, tls, admin_token_file, .. } = &self.service.config;
+        let of_standby = standby.as_ref().map(|standby| standby.client.clone());
+        // The admin token goes only to a server that this node's own CA has certified.
+        let own = tls.as_ref().zip(admin_token_file.as_ref()).filter(|_| self.is_secure());
+        let own = own.and_then(|(tls, token_file)| {
+            let trust = TlsOptions::default().ca_file(&tls.ca).ok()?.server_name(&tls.name).ok()?;
+            Client::builder(&self.old.contact.endpoints).tls(trust).token_file(token_file).ok()
+        });
+        let given = Vec::from_iter(of_standby.into_iter().chain(own));
+        if given.is_empty() { vec![self.anonymous()] } else { given }
+    }
+
+    /// Retires a cluster that does not accept the secret. The error is its rejection, unless it was only unavailable.
+    async fn retire_with_token(
+        &self,
+        endpoint: &str,
+        cluster_id: &str,
+    ) -> Result<Retired, Option<ClientError>> {
+        let mut request = HandoverRequest::new(cluster_id.to_owned(), self.successor());
+        request.retire = self.is_forced();
+        let build =
+            |builder: ClientBuilder| builder.endpoints([endpoint]).deadline(CALL_TIMEOUT).build().ok();
+        let clients = Vec::from_iter(self.credentials().into_iter().filter_map(build));
+        let mut attempts =
+            FuturesUnordered::from_iter(clients.iter().map(|client| hand_over(client, &request)));
+        let mut rejection = None;
+        while let Some(result) = attempts.next().await {
+            match result {
+                Ok(retired) => return Ok(retired),
+                Err(error) if is_rejection(&error) || is_untrusted(&error) => {
+                    rejection = rejection.or(Some(error))
+                }
+                Err(_) => {}
             }
+        }
+        Err(rejection)
+    }
+
+    /// Sets or clears the reason why the cluster at an endpoint may serve beside this one.
+    fn report(&self, endpoint: &str, why: Option<&str>) {
+        let cluster_id = &self.old.cluster_id;
+        let place = (cluster_id.clone(), endpoint.to_owned());
+        let progress = &self.service.following.progress;
+        let Some(why) = why.filter(|_| self.is_forced()) else {
+            progress.send_if_modified(|progress| progress.rivals.remove(&place).is_some());
+            return;
         };
-        let Some(problem) = rejection else {
-            self.service.following.progress.send_modify(|progress| progress.rival = None);
-            return true;
-        };
-        // With `invalid-field`, the address leads to another cluster by now.
-        if request.retire && problem.code() != ErrorCode::InvalidField {
-            self.report_rival(cluster_id, &problem.detail);
-        }
-        sleep(REJECTED_PAUSE).await;
-        false
-    }
-
-    fn report_rival(&self, cluster_id: &str, why: &str) {
         let detail = printable(&format!(
             "has replaced cluster {cluster_id}, but may not retire it, so both may grant the same locks; give the token in \
              --standby-token-file the role admin there, or stop that cluster: {why}"
         ));
-        let progress = &self.service.following.progress;
-        if progress.send_if_modified(|progress| progress.rival.replace(detail.clone()).is_none()) {
+        if progress.send_if_modified(|progress| progress.rivals.insert(place, detail.clone()).is_none()) {
             tracing::error!("this node {detail}");
         }
     }
 }
 
-/// Sends the handover. A cluster that cannot record one is only retired.
-async fn call(client: &Client, request: &HandoverRequest) -> Result<(), ClientError> {
+/// The result of a handover.
+enum Retired {
+    ForGood,
+    /// The cluster is too old to record its successor.
+    UntilResumed,
+}
+
+fn is_rejection(error: &ClientError) -> bool {
+    error.is_unsupported() || matches!(error, ClientError::Problem(problem) if problem.status() < 500)
+}
+
+fn is_untrusted(error: &ClientError) -> bool {
+    matches!(error, ClientError::Unreachable { last, .. } if last.tls_fault().is_some())
+}
+
+async fn hand_over(client: &Client, request: &HandoverRequest) -> Result<Retired, ClientError> {
     match client.hand_over(request).await {
         Err(error) if error.is_unsupported() || error.code() == Some(ErrorCode::NotCaughtUp) => {
             let retire = OperatingRequest::new(request.cluster_id.clone(), OperatingChange::Retire);
-            client.change_operating_state(&retire).await.map(drop)
+            client.change_operating_state(&retire).await.map(|_| Retired::UntilResumed)
         }
-        result => result.map(drop),
+        // It has another successor.
+        Err(error) if error.code() == Some(ErrorCode::MembershipChanged) => Ok(Retired::ForGood),
+        result => result.map(|_| Retired::ForGood),
     }
 }

@@ -22,16 +22,20 @@ mod problem;
 mod start_over;
 mod takeover;
 
+use std::collections::BTreeMap;
+
 use holdfast_api::operating::StandbyView;
 use jiff::Timestamp;
-use tokio::sync::{Mutex, watch};
+use tokio::sync::{Mutex, OnceCell, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 pub(crate) use self::checks::Checks;
 pub(crate) use self::fence::retire_predecessors;
 pub(crate) use self::poll::follow;
-pub(crate) use self::primary::{find_promoted_standby, primary_client, primary_endpoints};
+pub(crate) use self::primary::{
+    contact_of_primary, find_promoted_standby, primary_client, primary_endpoints,
+};
 use self::problem::Problem;
 pub(crate) use self::start_over::{follow_successor, is_replaced_member, log_start_over};
 use self::takeover::was_promoted;
@@ -41,6 +45,8 @@ pub(crate) use self::takeover::{become_member, note_promotion, take_over};
 pub(crate) struct Following {
     started: Instant,
     progress: watch::Sender<Progress>,
+    /// The source of its secrets, once that is on disk.
+    seed: OnceCell<[u8; 32]>,
     /// Held while the log or the state of a standby changes, and while it becomes a member.
     pub(crate) appending: Mutex<Appending>,
     /// Held during an administrator's request.
@@ -72,8 +78,8 @@ struct Progress {
     is_joining: bool,
     /// The time at which this process asked for its takeover.
     switch_began: Option<Instant>,
-    /// After a takeover, the reason why a replaced cluster may still serve.
-    rival: Option<String>,
+    /// After a takeover, the reasons why replaced clusters may still serve, by their id and endpoint.
+    rivals: BTreeMap<(String, String), String>,
 }
 
 impl Default for Following {
@@ -81,6 +87,7 @@ impl Default for Following {
         Self {
             started: Instant::now(),
             progress: watch::Sender::default(),
+            seed: OnceCell::new(),
             appending: Mutex::default(),
             switching: Mutex::default(),
             starts_over: CancellationToken::new(),
@@ -128,7 +135,7 @@ impl Following {
 
     /// Returns the reason why a cluster that this one has replaced may still serve, if it was reached and not retired.
     pub(crate) fn rival(&self) -> Option<String> {
-        self.progress.borrow().rival.clone()
+        self.progress.borrow().rivals.values().next().cloned()
     }
 
     fn report(&self, problem: Option<Problem>) {

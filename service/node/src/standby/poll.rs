@@ -15,6 +15,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::start_over::{self, Inheritance};
 use super::{Problem, primary, takeover, was_promoted};
+use crate::auth::secret_digest;
 use crate::config::StandbyConfig;
 use crate::service::Service;
 
@@ -200,7 +201,9 @@ impl Follower {
 
     async fn download(&self, client: &Client, last: EntryId) -> Result<Bytes, Problem> {
         let milestone = self.service.raft.last_milestone().map(|milestone| milestone.to_string());
+        let digest = primary::secret(&self.service).await.as_deref().map(secret_digest);
         let headers = [
+            (header::STANDBY_SECRET_DIGEST, digest.as_deref()),
             (header::STANDBY_ADDRESS, Some(self.service.config.api_advertised.as_str())),
             (header::STANDBY_MILESTONE, milestone.as_deref()),
         ];

@@ -8,8 +8,11 @@ use futures_util::future::join_all;
 use holdfast_api::client::{BuildError, Client, ClientError};
 use holdfast_api::query::ReadQuery;
 use holdfast_core::NamespaceName;
+use holdfast_core::domain::Contact;
+use holdfast_runtime::pki;
 
 use super::start_over::ask;
+use crate::auth::retire_secret;
 use crate::config::StandbyConfig;
 use crate::service::Service;
 
@@ -18,8 +21,16 @@ const HANDOVER_TIMEOUT: Duration = Duration::from_secs(5);
 /// The time in which a cluster that serves must show that.
 pub(super) const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// The largest file of CAs. It fits the whole bundle of an operating system.
+const CA_BYTES_MAX: u64 = 1 << 20;
 /// The pause between two searches for a promoted standby.
 const SEARCH_PERIOD: Duration = Duration::from_secs(1);
+
+/// Returns the URL for an API address, with the scheme of these endpoints.
+pub(super) fn url_like(endpoints: &[String], api: &str) -> String {
+    let is_secure = endpoints.iter().any(|url| url.starts_with("https://"));
+    format!("{}://{api}", if is_secure { "https" } else { "http" })
+}
 
 impl StandbyConfig {
     /// Returns whether the primary is reached with TLS.
@@ -29,7 +40,7 @@ impl StandbyConfig {
 
     /// Returns the URL for an API address in the primary's state.
     pub(super) fn url_of(&self, api: &str) -> String {
-        format!("{}://{api}", if self.is_secure() { "https" } else { "http" })
+        url_like(&self.endpoints, api)
     }
 
     /// Returns a client for one endpoint. Its connection is new, so that a load balancer can choose another member.
@@ -67,6 +78,34 @@ fn all_endpoints(service: &Service, config: &StandbyConfig) -> BTreeSet<String> 
 /// Returns the endpoints at which a successor must retire this standby's primary.
 pub(crate) fn primary_endpoints(service: &Service) -> Vec<String> {
     service.config.standby.iter().flat_map(|config| all_endpoints(service, config)).collect()
+}
+
+/// Returns this standby's secret for the cluster that it follows, unless its disk cannot store a seed.
+pub(super) async fn secret(service: &Service) -> Option<String> {
+    let cluster_id = service.lineage().cluster_id.clone()?;
+    let load = async || {
+        let data = Arc::clone(&service.data);
+        let new = rand::random();
+        tokio::task::spawn_blocking(move || data.standby_seed(new)).await.map_err(drop)?.map_err(drop)
+    };
+    Some(retire_secret(service.following.seed.get_or_try_init(load).await.ok()?, &cluster_id))
+}
+
+/// Returns the certificates in `--standby-ca-file`, and nothing else that it has. Blocks briefly.
+pub(super) fn configured_ca(service: &Service) -> Option<String> {
+    let file = std::fs::File::open(service.config.standby.as_ref()?.ca_file.as_ref()?).ok()?;
+    let pem = holdfast_api::text::read(file, CA_BYTES_MAX).ok()?;
+    Some(pki::inspect(&pem).ok()?.into_iter().map(|certificate| certificate.pem).collect())
+}
+
+/// Returns all that a successor needs to retire this standby's primary.
+pub(crate) async fn contact_of_primary(service: &Service) -> Contact {
+    Contact {
+        endpoints: primary_endpoints(service),
+        ca: configured_ca(service),
+        tls_name: service.config.standby.as_ref().and_then(|config| config.tls_name.clone()),
+        secret: secret(service).await,
+    }
 }
 
 /// Returns a client for the primary, which begins with the member that this standby follows.

@@ -11,7 +11,7 @@ use holdfast_core::domain::{NewHistory, TakeOver};
 use holdfast_runtime::seeded_bugs::{SeededBug, active};
 use holdfast_storage::data_dir::StandbyMarker;
 
-use super::{Appending, Problem, primary_endpoints};
+use super::{Appending, Problem, contact_of_primary};
 use crate::ports::MemberListeners;
 use crate::service::Service;
 
@@ -59,9 +59,9 @@ pub(crate) async fn take_over(
     let listeners = bind(service)?;
     let began = service.following.progress.borrow().switch_began;
     let is_prompt = began.is_some_and(|began| began.elapsed() < PROMPT_TAKEOVER_MAX);
-    let endpoints = primary_endpoints(service);
+    let contact = contact_of_primary(service).await;
     let takeover =
-        TakeOver { cluster_id, node: service.node_id, key: service.data.keys().first(), forced, endpoints };
+        TakeOver { cluster_id, node: service.node_id, key: service.data.keys().first(), forced, contact };
     service.raft.take_over(takeover, service.config.member()).await.map_err(failed)?;
     if is_prompt {
         service.raft.note_takeover();

@@ -26,6 +26,8 @@ fn priority(method: &Method, route: &str) -> Priority {
             Priority::Exempt
         }
         Method::POST if route.ends_with("/keepalive") => Priority::Exempt,
+        // A caller without a credential must not use the room of administrators.
+        _ if is_public(route) => Priority::Normal,
         _ if route.ends_with("/force-release")
             || route.ends_with("/holds/{lock}")
             || route.starts_with("/v1/cluster") =>

@@ -14,6 +14,10 @@ const STANDBY: &str = "STANDBY";
 const WAS_STANDBY: &str = "WAS_STANDBY";
 const STANDBY_RECORD: RecordKind = RecordKind { what: "standby marker", version: 1 };
 
+/// The file of random bytes from which a standby derives its secrets.
+const SEED: &str = "STANDBY_SEED";
+const SEED_RECORD: RecordKind = RecordKind { what: "standby seed", version: 1 };
+
 /// The contents of the file.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct StandbyMarker {
@@ -74,6 +78,20 @@ impl DataDir {
             return Ok(StandbyMarker::default());
         }
         StandbyMarker::read(&self.root)
+    }
+
+    /// Returns the standby's seed. If it has none that is intact, it durably takes the `new` one. Blocks.
+    pub fn standby_seed(&self, new: [u8; 32]) -> Result<[u8; 32], OpenError> {
+        let stored = match read(&self.root, SEED, SEED_RECORD) {
+            Ok((_, payload)) => payload.as_ref().try_into().ok(),
+            Err(OpenError::Missing { .. } | OpenError::Damaged { .. }) => None,
+            Err(error) => return Err(error),
+        };
+        if let Some(seed) = stored {
+            return Ok(seed);
+        }
+        write(&self.root, SEED, &SEED_RECORD.seal(SEED.as_bytes(), |out| out.extend(new)))?;
+        Ok(new)
     }
 
     /// Stores the marker. The log must be synced first. Blocks.

@@ -26,8 +26,13 @@ fn node(id: u64) -> NodeId {
 }
 
 fn handover(cluster_id: &str, to: u64) -> HandOver {
-    let successor =
-        Successor { cluster_id: cluster_id.to_owned(), node: node(to), api: None, is_waiting: true };
+    let successor = Successor {
+        cluster_id: cluster_id.to_owned(),
+        node: node(to),
+        api: None,
+        is_waiting: true,
+        is_forced: false,
+    };
     HandOver { successor, may_retire: true, revision: None }
 }
 
@@ -41,7 +46,12 @@ fn take_over(cluster_id: &str, by: u64, forced: Option<NewHistory>) -> Command {
         node: node(by),
         key: None,
         forced,
-        endpoints: vec!["https://old:7700".to_owned()],
+        contact: crate::domain::Contact {
+            endpoints: vec!["https://old:7700".to_owned()],
+            ca: Some("pem".to_owned()),
+            tls_name: Some("old".to_owned()),
+            secret: Some("secret".to_owned()),
+        },
     };
     Command::Succession(SuccessionCommand::TakeOver(takeover))
 }
@@ -64,6 +74,10 @@ fn the_commands_and_their_row_are_as_pinned() {
     let note = Command::Succession(SuccessionCommand::NoteStandby {
         node: node(7),
         api: Some("us:7700".to_owned()),
+        right: Some(crate::domain::RetireRight {
+            digest: "digest".to_owned(),
+            holder: crate::access::Requester::ANONYMOUS,
+        }),
     });
     let commands = [
         note,

@@ -192,7 +192,7 @@ impl Generator {
         // A handover rejects nearly everything until the takeover, so it is rare.
         Command::Succession(match self.random.below(20) {
             0 => {
-                let successor = Successor { cluster_id, node, api: None, is_waiting: true };
+                let successor = Successor { cluster_id, node, api: None, is_waiting: true, is_forced: false };
                 SuccessionCommand::HandOver(HandOver { successor, may_retire: true, revision: None })
             }
             1..14 => SuccessionCommand::TakeOver(TakeOver {
@@ -200,9 +200,9 @@ impl Generator {
                 node,
                 key: None,
                 forced: None,
-                endpoints: Vec::new(),
+                contact: crate::domain::Contact::default(),
             }),
-            14..17 => SuccessionCommand::NoteStandby { node, api: None },
+            14..17 => SuccessionCommand::NoteStandby { node, api: None, right: None },
             _ => SuccessionCommand::LimitLeases { ms: self.random.percent(20).then_some(10_000) },
         })
     }

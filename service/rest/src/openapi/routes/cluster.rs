@@ -11,7 +11,8 @@ use holdfast_api::operating::{
 };
 use holdfast_api::query::SnapshotQuery;
 use holdfast_api::succession::{
-    HandoverRequest, JoinRequest, SuccessionView, SuccessorView, SwitchoverRequest, SwitchoverView,
+    HandoverRequest, JoinRequest, ReplacedNotice, ReplacedView, SuccessionView, SuccessorView,
+    SwitchoverRequest, SwitchoverView,
 };
 use holdfast_api::{ErrorCode, header};
 
@@ -213,6 +214,14 @@ pub(super) fn routes() -> Vec<Route> {
             .asks_the_leader()
             .errors(&[ErrorCode::NotCaughtUp, ErrorCode::MembershipChanged, ErrorCode::OutOfRange])
             .response::<SwitchoverView>(200, "The node leads, or the checks of a dry run have passed.", &[SWITCHOVER_EXAMPLE]),
+        Route::post("/v1/cluster/replaced", "notifyReplaced", "Notify a cluster that it is replaced")
+            .about(
+                "The nodes of a successor send it. It retires the cluster that it names, if it has the secret of a standby that \
+                 has followed that cluster as an administrator. Any other cluster ignores it.",
+            )
+            .takes::<ReplacedNotice>(sent(&ReplacedNotice::new(CLUSTER_ID_EXAMPLE.to_owned(), SuccessorView::new("5b1d".to_owned(), node))))
+            .asks_the_leader()
+            .response::<ReplacedView>(200, "What remains to do.", &[("nothing", "{}")]),
         Route::post("/v1/cluster/join", "prepareToJoin", "Make this standby wait to be added as a member")
             .about("It stops following and opens its peer port. It keeps its data, so `POST /v1/cluster/members` then copies nothing.")
             .administers()

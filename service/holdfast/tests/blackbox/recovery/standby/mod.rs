@@ -1,6 +1,7 @@
 //! A standby follows a cluster in another region, and takes over from it.
 
 mod faults;
+mod fencing;
 mod following;
 mod interrupted;
 mod mistakes;

@@ -1,0 +1,159 @@
+//! A successor retires the cluster that it has replaced, also if the regions share no token and no CA.
+
+use std::process::Command;
+
+use anyhow::{Context, Result, ensure};
+use holdfast_api::client::Client;
+use holdfast_api::cluster::NodeId;
+use holdfast_api::succession::{ReplacedNotice, SuccessorView};
+use holdfast_tests::harness::{
+    AccessMode, Binary, Cluster, NodeOptions, Polled, Scratch, Security, Shell, poll,
+};
+
+use super::switchover::{check_returns_retired, following, switchover, wait_ended};
+use super::{flags, wait_caught_up};
+use crate::recovery::{TIMEOUT, check_value, client, cluster_id, put, run};
+
+/// A primary and its standby, each with its own CA and admin token.
+struct Regions {
+    primary: Cluster,
+    standby: Cluster,
+    /// The binding that makes the standby an administrator.
+    binding: String,
+    scratch: Scratch,
+}
+
+impl Regions {
+    async fn start() -> Result<Self> {
+        let primary = Cluster::start_secure(1, AccessMode::Enforced).await?;
+        primary.wait_policy_ready().await?;
+        let scratch = Scratch::durable()?;
+        let token_file = scratch.path().join("token");
+        std::fs::write(&token_file, primary.create_token("standby").await?)?;
+        let binding = primary.bind("token:standby", "admin", None).await?;
+        let secure = [
+            format!("--standby-token-file={}", token_file.display()),
+            format!("--standby-ca-file={}", primary.security().ca_file().display()),
+            format!("--standby-tls-name={}", Security::TLS_NAME),
+        ];
+        let args = flags(&primary.endpoints(), &secure.each_ref().map(String::as_str));
+        let options = NodeOptions { args, env: Vec::new() };
+        let own = Security::generate()?;
+        let standby =
+            Cluster::launch_secured(&Binary::locate()?, 1, AccessMode::Enforced, &own, &options).await?;
+        wait_caught_up(&standby.admin()?).await?;
+        Ok(Self { primary, standby, binding, scratch })
+    }
+
+    async fn administer_standby(&self, args: &[&str]) -> Result<()> {
+        let shell = self.standby.shell()?.with_env("HOLDFAST_TOKEN", self.standby.security().admin_token());
+        run(&shell, args).await.map(drop)
+    }
+
+    /// Switches by force, and restarts the successor without any setting for the primary.
+    async fn switch_and_drop_flags(&mut self) -> Result<()> {
+        self.administer_standby(&switchover(&self.standby.endpoints(), &["--force"])).await?;
+        self.standby.node_mut(0).set_args(Vec::new());
+        self.standby.node_mut(0).restart()?;
+        put(&self.standby.admin()?, "key", "new").await?;
+        Ok(())
+    }
+
+    /// Starts the old primary, which must take no write from its first moment on.
+    async fn check_primary_returns_retired(&mut self) -> Result<()> {
+        self.primary.node_mut(0).start()?;
+        let admin = self.primary.admin()?;
+        tokio::select! {
+            ended = wait_ended(&self.primary, 0) => ended,
+            Ok(revision) = put(&admin, "key", "old") => anyhow::bail!("the old primary has written revision {revision}"),
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_forced_successor_needs_no_flag_and_no_token_of_the_old_primary() -> Result<()> {
+    let mut regions = Regions::start().await?;
+    regions.primary.node_mut(0).kill()?;
+    regions.switch_and_drop_flags().await?;
+    regions.check_primary_returns_retired().await
+}
+
+#[tokio::test]
+async fn a_copy_that_was_promoted_by_force_needs_none_either() -> Result<()> {
+    let mut regions = Regions::start().await?;
+    regions.primary.node_mut(0).kill()?;
+    let copy = regions.scratch.path().join("copy");
+    let url = regions.standby.nodes()[0].api_url();
+    let promote = ["standby", "promote", &url, "--force", "--data-dir", &copy.display().to_string()];
+    regions.administer_standby(&promote).await?;
+
+    let node = regions.standby.node_mut(0);
+    node.kill()?;
+    std::fs::remove_dir_all(node.data_dir())?;
+    std::fs::rename(&copy, node.data_dir())?;
+    node.set_args(Vec::new());
+    node.start()?;
+    put(&regions.standby.admin()?, "key", "new").await?;
+    regions.check_primary_returns_retired().await
+}
+
+#[tokio::test]
+async fn the_secret_of_a_standby_ends_with_its_role() -> Result<()> {
+    let mut regions = Regions::start().await?;
+    let admin = regions.primary.shell()?.with_env("HOLDFAST_TOKEN", regions.primary.security().admin_token());
+    run(&admin, &["access", "binding", "rm", &regions.binding]).await?;
+    regions.primary.node_mut(0).kill()?;
+    regions.switch_and_drop_flags().await?;
+    regions.primary.node_mut(0).start()?;
+
+    let successor = regions.standby.admin()?;
+    let reported = poll("the report of the old primary", TIMEOUT, async || {
+        let health = format!("{:?}", successor.cluster_health().await);
+        if health.contains("may not retire it") { Polled::Ready(()) } else { Polled::NotYet(health) }
+    });
+    reported.await?;
+    put(&regions.primary.admin()?, "key", "still").await?;
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_notice_without_the_secret_changes_nothing() -> Result<()> {
+    let regions = Regions::start().await?;
+    let admin = regions.primary.admin()?;
+    let id = cluster_id(&admin).await?;
+    let anonymous =
+        Client::builder(regions.primary.endpoints()).tls(regions.primary.security().tls()?).build()?;
+    let mut notice = ReplacedNotice::new(id.clone(), SuccessorView::new("other".to_owned(), NodeId(7)));
+    for secret in [None, Some(String::new()), Some("0".repeat(64))] {
+        notice.secret = secret;
+        ensure!(anonymous.notify_replaced(&notice).await?.value.needs_handover.as_ref() == Some(&id));
+    }
+    notice.cluster_id = "unrelated".to_owned();
+    notice.outranked_below = Some(u64::MAX);
+    ensure!(anonymous.notify_replaced(&notice).await?.value.needs_handover.is_none());
+    put(&admin, "key", "still").await?;
+    Ok(())
+}
+
+#[tokio::test]
+async fn an_old_primary_is_retired_again_if_it_starts_from_a_copy_of_its_disk() -> Result<()> {
+    let mut primary = Cluster::start(1).await?;
+    let successor = following(&primary.endpoints(), &[]).await?;
+    let scratch = Scratch::durable()?;
+    let copy = scratch.path().join("copy");
+    primary.node_mut(0).stop().await?;
+    let dir = primary.nodes()[0].data_dir().to_owned();
+    ensure!(Command::new("cp").arg("-a").args([&dir, &copy]).status().context("cp")?.success());
+    primary.node_mut(0).start()?;
+    wait_caught_up(&client(&successor)?).await?;
+    let shell = Shell::without_endpoint()?;
+    run(&shell, &switchover(&successor.endpoints(), &[])).await?;
+    wait_ended(&primary, 0).await?;
+    put(&client(&successor)?, "key", "new").await?;
+
+    primary.node_mut(0).kill()?;
+    std::fs::remove_dir_all(&dir)?;
+    std::fs::rename(&copy, &dir)?;
+    check_returns_retired(&mut primary).await?;
+    check_value(&client(&successor)?, "key", "new").await
+}
