@@ -14,6 +14,7 @@
 
 mod dev;
 mod new_cluster;
+mod prune;
 mod recover;
 mod repair;
 mod restore;
@@ -52,6 +53,7 @@ use holdfast_runtime::scheduling::node_runtime;
 use crate::cli::backup::BackupArgs;
 use crate::cli::dev::DevArgs;
 use crate::cli::manual::{CompletionsArgs, ManArgs};
+use crate::cli::prune::PruneArgs;
 use crate::cli::recover::RecoverArgs;
 use crate::cli::repair::RepairArgs;
 use crate::cli::restore::RestoreArgs;
@@ -188,6 +190,8 @@ enum Command {
     /// member instead.
     #[command(verbatim_doc_comment)]
     Repair(RepairArgs),
+    /// List or delete the earlier data that a restore, a recovery or a switch has kept
+    Prune(PruneArgs),
     /// Run a local development cluster in one process
     ///
     /// Prints the address of each node and example requests, then runs until Ctrl-C.
@@ -230,7 +234,7 @@ enum Command {
 }
 
 /// The commands that contact no cluster. Giving one of them a global flag is an error.
-const LOCAL_COMMANDS: [&str; 11] = [
+const LOCAL_COMMANDS: [&str; 12] = [
     "dev",
     "serve",
     "backup verify",
@@ -238,6 +242,7 @@ const LOCAL_COMMANDS: [&str; 11] = [
     "restore",
     "recover",
     "repair",
+    "prune",
     "completions",
     "man",
     "gossip-sim",
@@ -310,6 +315,7 @@ pub fn run() -> ExitCode {
                 holdfast_cli::switchover::run(args, target).await
             })
         }
+        Command::Prune(args) => finish(prune::run(&args)),
         Command::Repair(args) => finish(repair::run(&args)),
         Command::Dev(args) => serve_until_end(dev::run(args), Fatal::report_as_text),
         Command::Serve(args) => serve_until_end(serve::run(*args), Fatal::report),

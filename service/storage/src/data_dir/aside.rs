@@ -44,6 +44,23 @@ pub fn set_aside(root: &Path) -> Result<PathBuf, OpenError> {
     Ok(beside)
 }
 
+/// Returns the folders in which a restore, a recovery or a switch has kept earlier data of this directory.
+///
+/// # Errors
+/// When the directory or its parent cannot be read.
+pub fn kept_data(root: &Path) -> Result<Vec<PathBuf>, OpenError> {
+    let root = fs::canonicalize(root).map_err(|source| io_error("resolve", root, source))?;
+    let beside = format!("{}.{KEPT}", root.file_name().unwrap_or_default().display());
+    let mut kept = Vec::new();
+    for (dir, prefix) in [(root.parent().unwrap_or(&root), beside.as_str()), (root.as_path(), KEPT)] {
+        let is_kept =
+            |name: &String| name.strip_prefix(prefix).is_some_and(|number| number.parse::<u64>().is_ok());
+        kept.extend(super::names_in(dir)?.into_iter().filter(is_kept).map(|name| dir.join(name)));
+    }
+    kept.sort();
+    Ok(kept)
+}
+
 impl DataDir {
     /// Makes the next start move this node's data aside, and begin as a new node. Returns the path that the data will have.
     /// Unless it `is_kept`, [`Self::remove_superseded`] deletes it. Blocks.
@@ -206,6 +223,9 @@ mod tests {
             assert_eq!(aside.exists(), is_kept);
         }
         assert!(root.path().join("before-restore-2").exists());
+        let kept = super::kept_data(root.path()).unwrap();
+        assert!(kept.iter().all(|path| path.to_string_lossy().contains("before-restore-")), "{kept:?}");
+        assert!(kept.iter().any(|path| path.ends_with("before-restore-2")), "{kept:?}");
     }
 
     #[test]
