@@ -236,6 +236,12 @@ pub struct ClusterHealth {
     /// The cluster that replaces this one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub successor: Option<crate::succession::SuccessorView>,
+    /// Whether a standby has followed the cluster in the last week.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_standbys: bool,
+    /// Whether the responding node accepts ZooKeeper clients without TLS in a secure mode.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub zookeeper_plaintext: bool,
 }
 
 impl ClusterHealth {
@@ -250,6 +256,8 @@ impl ClusterHealth {
             standby: None,
             predecessors: Vec::new(),
             successor: None,
+            has_standbys: false,
+            zookeeper_plaintext: false,
         }
     }
 }

@@ -17,6 +17,9 @@ pub struct PredecessorView {
     /// Whether a copy of it was restored, which does not retire it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub restored: bool,
+    /// Whether the responding node knows that it is retired: it has handed over, or has confirmed that since the node's start.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub retired: bool,
 }
 
 /// The cluster that replaces another.
@@ -122,6 +125,9 @@ impl ReplacedNotice {
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
 #[non_exhaustive]
 pub struct ReplacedView {
+    /// Whether the notice is for the responding cluster, which is retired for good.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub retired: bool,
     /// The id of the responding cluster, if it is replaced but does not accept the secret. It needs a handover with a token.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub needs_handover: Option<String>,
@@ -196,6 +202,12 @@ open_enum! {
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct SwitchoverRequest {
+    /// Id of the cluster to replace. A node that neither follows it nor has replaced it rejects the request.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cluster_id: Option<String>,
+    /// An admin token of the primary, for a standby whose own token lacks that role. The node keeps it until it stops.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub primary_token: Option<String>,
     /// Take over without the primary. The latest writes can be lost, and all sessions end.
     #[serde(default)]
     pub force: bool,
@@ -248,12 +260,15 @@ pub struct JoinRequest {
     /// The API address of a member, as `host:port`, in case the standby does not know one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub api: Option<String>,
+    /// A token for that member, in place of the standby's own. The standby then trusts the CA of its own certificate there.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub token: Option<String>,
 }
 
 impl JoinRequest {
     /// Creates a request from its fields.
     #[must_use]
     pub const fn new(cluster_id: String) -> Self {
-        Self { cluster_id, api: None }
+        Self { cluster_id, api: None, token: None }
     }
 }

@@ -62,7 +62,8 @@ impl Handle {
             || times.window_end.is_some_and(|end| now < end)
     }
 
-    fn has_standbys(&self) -> bool {
+    /// Returns whether a standby may have been promoted.
+    pub fn has_standbys(&self) -> bool {
         self.lineage()
             .succession
             .standbys

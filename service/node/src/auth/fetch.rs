@@ -92,8 +92,33 @@ pub(super) async fn kubernetes(
         let unlisted = unlisted_keys(config, listed, stored, lacks_key).await;
         listed.keys.extend(unlisted);
     }
+    if let Ok(listed) = &mut keys {
+        listed.keys.extend(keys_in_files(config, stored).await);
+    }
     let is_down = keys.as_ref().is_err_and(|error| error.is_down) || ready.is_err_and(|error| error.is_down);
     Fetched { keys: keys.map_err(|error| error.message), is_down }
+}
+
+/// Reads a key set from a file, for the tokens of one issuer. Blocks.
+pub(crate) fn read_keys(issuer: &str, path: &Path) -> Result<Vec<SigningKey>, String> {
+    let file = File::open(path).map_err(|error| format!("cannot open the file: {error}"))?;
+    let json = text::read(file, DOCUMENT_BYTES_MAX as u64).map_err(|error| error.to_string())?;
+    let document = serde_json::from_str(&json).map_err(|error| format!("the file is not JSON: {error}"))?;
+    Ok(jwks::parse(&document)?.iter().map(|key| jwks::scoped(issuer, key)).collect())
+}
+
+/// Returns the keys of other Kubernetes clusters. While a file is unusable, the stored keys of its issuer stay.
+async fn keys_in_files(config: &KubernetesConfig, stored: Option<&KeySet>) -> Vec<SigningKey> {
+    let reads = config.issuer_keys.iter().map(async |entry| {
+        let (issuer, path) = entry.clone();
+        blocking(move || read_keys(&issuer, &path)).await.unwrap_or_else(|error: String| {
+            tracing::warn!(issuer = entry.0, error, "cannot read the signing keys of another Kubernetes");
+            let is_known =
+                |key: &&SigningKey| key.retired_ms.is_none() && jwks::scoped_id(&entry.0, key).is_some();
+            stored.iter().flat_map(|stored| &stored.keys).filter(is_known).cloned().collect()
+        })
+    });
+    join_all(reads).await.concat()
 }
 
 /// Returns the keys that the API server's issuers publish, but it does not list. An issuer is asked only if a key is missing,
@@ -109,7 +134,8 @@ async fn unlisted_keys(
         stored.issuer != listed.issuer || listed.keys.iter().any(|key| !stored.keys.contains(key))
     };
     let lacks_key = lacks_key && !stored.is_some_and(is_news);
-    let issuers: BTreeSet<_> = config.other_issuers.iter().chain([&listed.issuer]).collect();
+    let mut issuers: BTreeSet<_> = config.other_issuers.iter().chain([&listed.issuer]).collect();
+    issuers.retain(|issuer| config.issuer_keys.iter().all(|(of_file, _)| of_file != *issuer));
     let fetches = issuers.into_iter().map(async |issuer| {
         let is_known = |key: &&SigningKey| key.retired_ms.is_none() && jwks::scoped_id(issuer, key).is_some();
         let known: Vec<_> = stored.iter().flat_map(|stored| &stored.keys).filter(is_known).cloned().collect();
@@ -184,7 +210,9 @@ pub(super) fn endpoint(discovery: &Value, name: &str) -> Result<Url, String> {
     url.ok_or_else(|| format!("the discovery document has no https `{name}`"))
 }
 
-async fn blocking(build: impl FnOnce() -> Result<Client, String> + Send + 'static) -> Result<Client, String> {
+async fn blocking<T: Send + 'static>(
+    build: impl FnOnce() -> Result<T, String> + Send + 'static,
+) -> Result<T, String> {
     tokio::task::spawn_blocking(build).await.map_err(|error| error.to_string())?
 }
 

@@ -34,6 +34,7 @@ use tokio::sync::Notify;
 
 pub use self::admin::{AdminTokens, Denial, Identity, TokenDigest};
 pub use self::fetch::check_issuer;
+pub(crate) use self::fetch::read_keys;
 pub use self::key_sync::KubernetesKeys;
 use self::key_sync::SourceState;
 pub(crate) use self::retire_right::{grant_retire_right, retire_secret, secret_digest};

@@ -88,6 +88,8 @@ pub struct KubernetesConfig {
     pub other_issuers: Vec<String>,
     /// Whether keys that the API server does not list are fetched from the issuers.
     pub issuer_discovery: bool,
+    /// The issuers of other Kubernetes clusters, each with the file of its keys.
+    pub issuer_keys: Vec<(String, PathBuf)>,
 }
 
 impl AccessArgs {
@@ -119,6 +121,7 @@ impl AccessArgs {
             kubernetes_issuer_discovery: self
                 .kubernetes_issuer_discovery
                 .or(file.kubernetes_issuer_discovery),
+            kubernetes_issuer_keys: self.kubernetes_issuer_keys.or(file.kubernetes_issuer_keys),
             jwt_lifetime_hours: self.jwt_lifetime_hours.or(file.jwt_lifetime_hours),
             oidc_clients: self.oidc_clients.or(file.oidc_clients),
             console_issuers: self.console_issuers.or(file.console_issuers),
@@ -170,6 +173,7 @@ impl AccessArgs {
                 ("kubernetes-ca-file", self.kubernetes_ca_file.map(path)),
                 ("kubernetes-issuers", self.kubernetes_issuers.map(|issuers| issuers.join(","))),
                 ("kubernetes-issuer-discovery", self.kubernetes_issuer_discovery.map(|on| on.to_string())),
+                ("kubernetes-issuer-keys", self.kubernetes_issuer_keys.map(|keys| keys.join(","))),
                 ("outage-grace-hours", self.outage_grace_hours.map(|hours| hours.to_string())),
             ];
             return match dependent.into_iter().find_map(|(flag, value)| Some((flag, value?))) {
@@ -196,6 +200,8 @@ impl AccessArgs {
             let why = format!("it must be from 0 to {OUTAGE_GRACE_HOURS_MAX}");
             return Err(ConfigError::invalid("outage-grace-hours", hours, why));
         }
+        let issuer_keys =
+            entries(self.kubernetes_issuer_keys.as_deref()).map(issuer_keys).collect::<Result<_, _>>()?;
         let mounted = |name| PathBuf::from(SERVICE_ACCOUNT_DIR).join(name);
         Ok(Some(KubernetesConfig {
             audience,
@@ -205,8 +211,18 @@ impl AccessArgs {
             outage_grace: Duration::from_secs(hours * 3600),
             other_issuers: entries(self.kubernetes_issuers.as_deref()).map(str::to_owned).collect(),
             issuer_discovery: self.kubernetes_issuer_discovery.unwrap_or(true),
+            issuer_keys,
         }))
     }
+}
+
+/// Parses an entry of `--kubernetes-issuer-keys`, and checks its file.
+fn issuer_keys(entry: &str) -> Result<(String, PathBuf), ConfigError> {
+    let invalid = |why: String| ConfigError::invalid("kubernetes-issuer-keys", entry, why);
+    let (issuer, file) = entry.split_once('=').ok_or_else(|| invalid("expected URL=FILE".to_owned()))?;
+    check_issuer(issuer, None).map_err(invalid)?;
+    crate::auth::read_keys(issuer, file.as_ref()).map_err(invalid)?;
+    Ok((issuer.to_owned(), PathBuf::from(file)))
 }
 
 /// Returns the entries of a list that are not blank.

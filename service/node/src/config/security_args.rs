@@ -68,6 +68,15 @@ pub struct AccessArgs {
     /// control [default: true]
     #[arg(long, env = "HOLDFAST_KUBERNETES_ISSUER_DISCOVERY", value_name = "BOOL")]
     pub kubernetes_issuer_discovery: Option<bool>,
+    /// Signing keys of another Kubernetes whose ServiceAccounts are trusted like this one's, as in
+    /// a standby's region. FILE has the output of `kubectl get --raw /openid/v1/jwks` there
+    #[arg(
+        long,
+        env = "HOLDFAST_KUBERNETES_ISSUER_KEYS",
+        value_name = "URL=FILE[,URL=FILE]",
+        value_delimiter = ','
+    )]
+    pub kubernetes_issuer_keys: Option<Vec<String>>,
     /// Longest time between the `iat` and the `exp` of a JWT, in hours (1 to 8784) [default: 25]
     #[arg(long, env = "HOLDFAST_JWT_LIFETIME_HOURS", value_name = "HOURS")]
     pub jwt_lifetime_hours: Option<u64>,

@@ -115,7 +115,12 @@ impl AccessAdmin<'_> {
         let Self { service, caller } = self;
         let audited = service.begin(caller, AccessRequest::Own(resource));
         let read = async {
-            service.catch_up(caller).await?;
+            // A standby lists its copy, as it enforces that.
+            if service.raft.is_standby() {
+                service.check_has_state()?;
+            } else {
+                service.catch_up(caller).await?;
+            }
             // The newer policy may have revoked the caller.
             service.check(caller, &AccessRequest::admin("read", resource), true).await?;
             service.read_state(None, |state| Ok(service.raft.policy_of(&state.view.tables().unmetered())?))

@@ -215,10 +215,13 @@ impl Service {
     /// Returns whether a client should use another node rather than wait for a retry. The end of an isolation is detected a
     /// moment after the first message from a leader.
     fn sends_clients_away(&self) -> bool {
-        let hears_leader =
-            || self.readiness(&self.raft.status()).leader().is_some_and(|leader| leader != self.node_id);
+        let status = self.raft.status();
+        let hears_leader = || self.readiness(&status).leader().is_some_and(|leader| leader != self.node_id);
         let state = self.drain.serving();
-        !state.admits(Work::Request) || !(state.admits(Work::LeaderWait) || hears_leader())
+        // No election gives a leader to a node that waits to be added.
+        let expects_leader =
+            state.admits(Work::LeaderWait) && status.membership.members.contains_key(&self.node_id);
+        !state.admits(Work::Request) || !(expects_leader || hears_leader())
     }
 
     /// Returns the error of a node on which waiting for a leader would not help.

@@ -32,6 +32,7 @@ pub(crate) fn view_of_predecessor(predecessor: &Predecessor) -> PredecessorView 
     let mut view = PredecessorView::default();
     view.cluster_id.clone_from(&predecessor.cluster_id);
     view.kept_sessions = predecessor.replacement == Replacement::Planned;
+    view.retired = view.kept_sessions;
     view.restored = predecessor.replacement == Replacement::Restored;
     view
 }
@@ -76,6 +77,9 @@ impl Service {
         let mut view = SuccessionView::default();
         view.cluster_id = self.cluster_id().unwrap_or_default();
         view.predecessors = succession.predecessors.iter().map(view_of_predecessor).collect();
+        for old in &mut view.predecessors {
+            old.retired |= self.following.has_retired(&old.cluster_id);
+        }
         view.successor = succession.successor.as_ref().map(successor_view);
         view.standby = self.raft.is_standby();
         view.switching = self.following.switching.try_lock().is_err();
@@ -84,6 +88,11 @@ impl Service {
         view.zookeeper_namespace =
             self.config.zookeeper.as_ref().map(|zookeeper| zookeeper.namespace.to_string());
         view
+    }
+
+    /// Returns whether a standby has followed the cluster lately.
+    pub fn has_standbys(&self) -> bool {
+        self.raft.has_standbys()
     }
 
     /// Returns whether this node's cluster has a successor that no longer needs it, so that the node should get no requests.
@@ -119,6 +128,7 @@ impl Service {
                 Box::pin(self.backup_reader(&caller).await?.hand_over(&handover)).await?;
             }
         }
+        view.retired = view.needs_handover.is_none();
         Ok(self.revised(view))
     }
 

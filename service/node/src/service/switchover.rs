@@ -102,6 +102,8 @@ impl Service {
     async fn switch(self: &Arc<Self>, request: &SwitchoverRequest) -> Result<SwitchoverView> {
         self.check_open_for_switch()?;
         let _only_one = self.following.switching.lock().await;
+        self.check_replaces(request.cluster_id.as_deref())?;
+        self.following.use_primary_token(request.primary_token.clone());
         let mut view = SwitchoverView::default();
         if self.raft.is_standby() && !self.is_named_successor() {
             let config = self.primary_config()?;
@@ -130,6 +132,22 @@ impl Service {
         view.cluster_id = self.cluster_id();
         view.quiet_ms = self.operating_view().quiet_remaining_ms;
         Ok(view)
+    }
+
+    /// Checks that a switch on this node replaces that cluster, or has done so.
+    fn check_replaces(&self, cluster_id: Option<&str>) -> Result<()> {
+        let lineage = self.lineage();
+        let replaced = if self.raft.is_standby() && !self.raft.has_taken_over() {
+            lineage.cluster_id.as_deref()
+        } else {
+            lineage.succession.predecessors.first().map(|old| old.cluster_id.as_str())
+        };
+        match cluster_id {
+            Some(expected) if replaced != Some(expected) => {
+                Err(refused(format_args!("this node is no standby of cluster {}", printable(expected))))
+            }
+            Some(_) | None => Ok(()),
+        }
     }
 
     fn check_open_for_switch(&self) -> Result<()> {
@@ -315,7 +333,7 @@ impl Service {
                 if !is_address(api) {
                     return Err(refused("the API address must be host:port"));
                 }
-                self.following.expect_to_join(api.clone());
+                self.following.expect_to_join(api.clone(), request.token.clone());
             }
             // A node that waits to be added knows no leader.
             if self.raft.status().membership.members.contains_key(&self.node_id) {

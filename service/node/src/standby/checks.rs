@@ -127,13 +127,11 @@ impl<'a> Checks<'a> {
         self.add_overridable(SwitchCheck::Newest, listed(|it| it.is_ahead).map(describe));
     }
 
-    /// Adds whether this standby's token is an administrator's. The primary records the address of only such a standby.
+    /// Adds whether this standby's token is an administrator's.
     pub(crate) fn may_retire_primary(&mut self, service: &Service) {
-        let standbys = &service.lineage().succession.standbys;
-        let lacks_role = standbys.iter().any(|known| known.node == service.node_id && known.api.is_none());
         let why = "the token in --standby-token-file lacks the role admin, so the primary may serve again when it returns; \
                    keep it stopped, or put its admin token into that file";
-        self.add_overridable(SwitchCheck::Rights, lacks_role.then(|| why.to_owned()));
+        self.add_overridable(SwitchCheck::Rights, lacks_role(service).then(|| why.to_owned()));
     }
 
     /// Adds whether this standby can share snapshots with the members of the cluster that it follows.
@@ -166,6 +164,13 @@ impl<'a> Checks<'a> {
             failure => self.add(name, failure.map(|why| format!("{why} (`--ignore {name}` overrides this)"))),
         }
     }
+}
+
+/// Returns whether this standby is known not to be an administrator. The primary records the address of only such a standby.
+fn lacks_role(service: &Service) -> bool {
+    let standbys = &service.lineage().succession.standbys;
+    standbys.iter().any(|known| known.node == service.node_id && known.api.is_none())
+        && service.following.primary_token().is_none()
 }
 
 fn describe_refusal(error: &ClientError) -> String {

@@ -12,7 +12,7 @@ use futures_util::StreamExt as _;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use holdfast_api::ErrorCode;
-use holdfast_api::client::{Client, ClientBuilder, ClientError, TlsOptions};
+use holdfast_api::client::{Answer, Client, ClientBuilder, ClientError, TlsOptions};
 use holdfast_api::operating::{OperatingChange, OperatingRequest};
 use holdfast_api::succession::{HandoverRequest, ReplacedNotice, SuccessorView};
 use holdfast_api::terminal::printable;
@@ -21,7 +21,7 @@ use holdfast_core::domain::{Predecessor, Replacement};
 use tokio::sync::mpsc;
 use tokio::time::sleep;
 
-use super::primary::{configured_ca, url_like};
+use super::primary::{configured_ca, own_trust, url_like};
 use crate::config::NodeConfig;
 use crate::service::Service;
 
@@ -105,9 +105,15 @@ impl Fence<'_> {
         // Nothing can be reached at an invalid address.
         while let Ok(client) = self.anonymous().endpoints([&endpoint]).deadline(CALL_TIMEOUT).build() {
             let unretired = loop {
-                match client.notify_replaced(&notice).await.map(|response| response.value) {
-                    Ok(view) if view.needs_handover.is_some() => break view.needs_handover,
-                    Ok(view) => view.successor_api.into_iter().for_each(|api| self.add_rival(api)),
+                if self.is_own_address(&endpoint) {
+                    break None;
+                }
+                match client.notify_replaced(&notice).await {
+                    Ok(Answer { value, .. }) if value.needs_handover.is_some() => break value.needs_handover,
+                    Ok(Answer { value, cluster_id, .. }) => {
+                        cluster_id.into_iter().filter(|_| value.retired).for_each(|id| self.note_retired(id));
+                        value.successor_api.into_iter().for_each(|api| self.add_rival(api));
+                    }
                     // A node of 0.3.0 lacks the route.
                     Err(error) if is_rejection(&error) => break Some(self.old.cluster_id.clone()),
                     Err(_) => break None,
@@ -122,7 +128,10 @@ impl Fence<'_> {
             };
             let pause = match self.retire_with_token(&endpoint, &cluster_id).await {
                 Ok(Retired::ForGood) => SETTLED_PAUSE,
-                Ok(Retired::UntilResumed) => return self.report(&endpoint, None),
+                Ok(Retired::UntilResumed) => {
+                    self.note_retired(cluster_id);
+                    return self.report(&endpoint, None);
+                }
                 // The address leads to another cluster of 0.3.0.
                 Err(Some(error)) if error.code() == Some(ErrorCode::InvalidField) => REJECTED_PAUSE,
                 Err(Some(error)) => {
@@ -133,6 +142,16 @@ impl Fence<'_> {
             };
             sleep(pause).await;
         }
+    }
+
+    /// Returns whether an endpoint leads to this cluster. On Kubernetes, the members of both regions have the same names.
+    fn is_own_address(&self, endpoint: &str) -> bool {
+        let own = self.service.raft.followed_members();
+        own.values().any(|member| url_like(&self.old.contact.endpoints, &member.api) == endpoint)
+    }
+
+    fn note_retired(&self, cluster_id: String) {
+        self.service.following.progress.send_if_modified(|progress| progress.retired.insert(cluster_id));
     }
 
     /// Returns the settings for a call without a token.
@@ -155,17 +174,17 @@ impl Fence<'_> {
         self.old.contact.endpoints.iter().all(|url| url.starts_with("https://"))
     }
 
-    /// Returns the settings with a token that a replaced cluster may accept: a standby's, and that of this node's administrator.
+    /// Returns the settings with a token that a replaced cluster may accept: that of a request, a standby's, and the admin token.
     fn credentials(&self) -> Vec<ClientBuilder> {
-        let NodeConfig { standby, tls, admin_token_file, .. } = &self.service.config;
+        let NodeConfig { standby, admin_token_file, .. } = &self.service.config;
         let of_standby = standby.as_ref().map(|standby| standby.client.clone());
         // The admin token goes only to a server that this node's own CA has certified.
-        let own = tls.as_ref().zip(admin_token_file.as_ref()).filter(|_| self.is_secure());
-        let own = own.and_then(|(tls, token_file)| {
-            let trust = TlsOptions::default().ca_file(&tls.ca).ok()?.server_name(&tls.name).ok()?;
-            Client::builder(&self.old.contact.endpoints).tls(trust).token_file(token_file).ok()
+        let own = own_trust(self.service).zip(admin_token_file.as_ref()).filter(|_| self.is_secure());
+        let own = own.and_then(|(trust, file)| {
+            Client::builder(&self.old.contact.endpoints).tls(trust).token_file(file).ok()
         });
-        let given = Vec::from_iter(of_standby.into_iter().chain(own));
+        let of_request = self.service.following.primary_token().map(|token| self.anonymous().token(&token));
+        let given = Vec::from_iter([of_request, of_standby, own].into_iter().flatten());
         if given.is_empty() { vec![self.anonymous()] } else { given }
     }
 

@@ -22,7 +22,7 @@ mod problem;
 mod start_over;
 mod takeover;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_api::operating::StandbyView;
 use jiff::Timestamp;
@@ -76,6 +76,12 @@ struct Progress {
     promoted_standby: Option<String>,
     /// Whether an administrator has asked it to join a successor.
     is_joining: bool,
+    /// The token for that successor, if the request had one.
+    join_token: Option<String>,
+    /// An admin token of its primary, if a request for a switch had one.
+    primary_token: Option<String>,
+    /// The replaced clusters that have confirmed their retirement.
+    retired: BTreeSet<String>,
     /// The time at which this process asked for its takeover.
     switch_began: Option<Instant>,
     /// After a takeover, the reasons why replaced clusters may still serve, by their id and endpoint.
@@ -97,11 +103,26 @@ impl Default for Following {
 
 impl Following {
     /// Makes the standby look for the successor of its primary at this API address too, even if it must give writes up for that.
-    pub(crate) fn expect_to_join(&self, api: String) {
+    pub(crate) fn expect_to_join(&self, api: String, token: Option<String>) {
         self.progress.send_modify(|progress| {
             progress.promoted_standby = Some(api);
             progress.is_joining = true;
+            progress.join_token = token;
         });
+    }
+
+    /// Makes this node use a token for its handover, and to retire its primary.
+    pub(crate) fn use_primary_token(&self, token: Option<String>) {
+        self.progress.send_modify(|progress| progress.primary_token = token);
+    }
+
+    fn primary_token(&self) -> Option<String> {
+        self.progress.borrow().primary_token.clone()
+    }
+
+    /// Returns whether a replaced cluster has confirmed its retirement to this process.
+    pub(crate) fn has_retired(&self, cluster_id: &str) -> bool {
+        self.progress.borrow().retired.contains(cluster_id)
     }
 
     pub(crate) fn view(&self) -> StandbyView {

@@ -77,11 +77,16 @@ pub(crate) async fn follow(service: Arc<Service>) {
             }
             return;
         } else {
-            let endpoints = primary::endpoints(&follower.service, &follower.config);
+            let joining = primary::way_to_join(&follower.service, &follower.config);
+            let endpoints = match &joining {
+                Some(joining) => joining.endpoints.clone(),
+                None => primary::endpoints(&follower.service, &follower.config),
+            };
+            let config = joining.unwrap_or_else(|| follower.config.clone());
             let endpoint =
                 follower.redirect.take().unwrap_or_else(|| endpoints[turn % endpoints.len()].clone());
             turn += 1;
-            if let Err(problem) = Box::pin(follower.follow_member(&endpoint)).await {
+            if let Err(problem) = Box::pin(follower.follow_member(&config, &endpoint)).await {
                 follower.report(&endpoint, problem);
                 sleep(RETRY_PERIOD.div_f64(endpoints.len() as f64)).await;
             }
@@ -132,8 +137,8 @@ impl Follower {
     }
 
     /// Follows through one endpoint until that fails, or this node is a member.
-    async fn follow_member(&mut self, endpoint: &str) -> Result<(), Problem> {
-        let client = self.config.client_at(endpoint, RESPONSE_TIMEOUT);
+    async fn follow_member(&mut self, config: &StandbyConfig, endpoint: &str) -> Result<(), Problem> {
+        let client = config.client_at(endpoint, RESPONSE_TIMEOUT);
         let client = client.map_err(|error| Problem::new("unreachable", error))?;
         while self.service.raft.is_standby() {
             let next = Instant::now() + POLL_PERIOD;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use holdfast_api::client::{BuildError, Client, ClientError};
+use holdfast_api::client::{BuildError, Client, ClientBuilder, ClientError, TlsOptions};
 use holdfast_api::query::ReadQuery;
 use holdfast_core::NamespaceName;
 use holdfast_core::domain::Contact;
@@ -113,7 +113,29 @@ pub(crate) fn primary_client(service: &Service, config: &StandbyConfig) -> Resul
     let followed = service.following.progress.borrow().endpoint.clone();
     let mut endpoints = endpoints(service, config);
     endpoints.sort_by_key(|endpoint| Some(endpoint) != followed.as_ref());
-    config.client.clone().endpoints(endpoints).deadline(HANDOVER_TIMEOUT).build()
+    let client = config.client.clone().endpoints(endpoints).deadline(HANDOVER_TIMEOUT);
+    match service.following.primary_token() {
+        Some(token) => client.token(&token).build(),
+        None => client.build(),
+    }
+}
+
+/// Returns the settings that verify the members of this node's own cluster, if it has TLS.
+pub(super) fn own_trust(service: &Service) -> Option<TlsOptions> {
+    let tls = service.config.tls.as_ref()?;
+    TlsOptions::default().ca_file(&tls.ca).ok()?.server_name(&tls.name).ok()
+}
+
+/// Returns the way to the cluster that this standby is to join, if an administrator has given it a token for that.
+pub(super) fn way_to_join(service: &Service, config: &StandbyConfig) -> Option<StandbyConfig> {
+    let (api, token) = {
+        let progress = service.following.progress.borrow();
+        progress.promoted_standby.clone().zip(progress.join_token.clone())?
+    };
+    let trust = own_trust(service);
+    let endpoints = vec![format!("{}://{api}", if trust.is_some() { "https" } else { "http" })];
+    let client = trust.into_iter().fold(Client::builder(&endpoints).token(&token), ClientBuilder::tls);
+    Some(StandbyConfig { endpoints, client, ..config.clone() })
 }
 
 /// Returns the endpoints of the primary and of the other standbys at which a cluster has a quorum and is not retired.

@@ -3,9 +3,10 @@
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
+use holdfast_api::access::Binding;
 use holdfast_api::client::Client;
 use holdfast_api::cluster::NodeId;
-use holdfast_api::succession::{ReplacedNotice, SuccessorView};
+use holdfast_api::succession::{ReplacedNotice, SuccessorView, SwitchoverRequest};
 use holdfast_tests::harness::{
     AccessMode, Binary, Cluster, NodeOptions, Polled, Scratch, Security, Shell, poll,
 };
@@ -156,4 +157,29 @@ async fn an_old_primary_is_retired_again_if_it_starts_from_a_copy_of_its_disk() 
     std::fs::rename(&copy, &dir)?;
     check_returns_retired(&mut primary).await?;
     check_value(&client(&successor)?, "key", "new").await
+}
+
+#[tokio::test]
+async fn a_switch_takes_an_admin_token_from_its_request_and_replaces_only_the_named_cluster() -> Result<()> {
+    let regions = Regions::start().await?;
+    let admin = regions.primary.shell()?.with_env("HOLDFAST_TOKEN", regions.primary.security().admin_token());
+    regions.primary.bind("token:standby", "backup", None).await?;
+    run(&admin, &["access", "binding", "rm", &regions.binding]).await?;
+    let standby = regions.standby.admin()?;
+    wait_caught_up(&standby).await?;
+    ensure!(!standby.list_records::<Binding>().await?.value.items.is_empty(), "a standby lists its policy");
+
+    let mut request = SwitchoverRequest::default();
+    let refusal = async |request: &SwitchoverRequest| {
+        standby.switch_over(request).await.err().map(|error| error.to_string())
+    };
+    ensure!(refusal(&request).await.is_some_and(|why| why.contains("role admin")));
+    request.primary_token = Some(regions.primary.security().admin_token().to_owned());
+    request.cluster_id = Some("another".to_owned());
+    ensure!(refusal(&request).await.is_some_and(|why| why.contains("no standby of cluster another")));
+    request.cluster_id = Some(cluster_id(&regions.primary.admin()?).await?);
+    for _ in 0..2 {
+        ensure!(standby.switch_over(&request).await?.value.predecessor.kept_sessions);
+    }
+    wait_ended(&regions.primary, 0).await
 }
