@@ -21,6 +21,8 @@ pub const ANNOTATION_LABELS: &str = "holdfast.dev/labels";
 pub const ANNOTATION_CLAIM_UID: &str = "holdfast.dev/claim-uid";
 /// Annotation on the CA Secret: its presence makes the operator replace the CA.
 pub const ANNOTATION_ROTATE_CA: &str = "holdfast.dev/rotate-ca";
+/// Annotation on a Kubernetes namespace: the only clusters whose tenant it may be, as `NAMESPACE/NAME` with commas.
+pub const ANNOTATION_CLUSTERS: &str = "holdfast.dev/clusters";
 
 /// Name of the container that runs the member.
 pub const CONTAINER: &str = "holdfast";
@@ -95,13 +97,19 @@ pub fn tls_name(cluster: &str, namespace: &str) -> String {
     format!("{}.{namespace}.svc", client_service(cluster))
 }
 
-/// Name of the Job that retires the primary of a standby.
+/// Name of the ConfigMap that records that a cluster has had a standby. It outlives the resource.
+#[must_use]
+pub fn succession_marker(cluster: &str) -> String {
+    format!("{cluster}-succession")
+}
+
+/// Name of the Job with which the operator of 0.3.0 retires the primary of a standby.
 #[must_use]
 pub fn retire_job(cluster: &str) -> String {
     format!("{cluster}-retire")
 }
 
-/// Name of the Job that restores a backup into the first member's volume, or prepares a volume in a recovery.
+/// Name of the Job that restores a backup into the first member's volume.
 #[must_use]
 pub fn restore_job(cluster: &str) -> String {
     format!("{cluster}-restore")

@@ -8,6 +8,7 @@ use std::time::Duration;
 use holdfast_api::client::{BuildError, Client, ClientBuilder, TlsOptions};
 use holdfast_api::text;
 use holdfast_crds::cluster::SecurityStatus;
+use holdfast_crds::config::KeyRef;
 use holdfast_crds::{HoldfastCluster, names};
 use k8s_openapi::api::core::v1::{Pod, Secret};
 use kube::api::ListParams;
@@ -237,6 +238,17 @@ pub(crate) fn began_open(cluster: &HoldfastCluster) -> bool {
 /// Returns an entry of a Secret, unless it is missing or not text.
 pub(crate) fn secret_text(secret: &Secret, key: &str) -> Option<String> {
     text::read(secret.data.as_ref()?.get(key)?.0.as_slice(), SECRET_BYTES_MAX).ok()
+}
+
+/// Reads the text of one key of a Secret. Returns `None` if either is missing.
+pub(crate) async fn referenced_text(
+    kube: &kube::Client,
+    namespace: &str,
+    reference: &KeyRef,
+) -> Result<Option<String>, CallError> {
+    let secrets: Api<Secret> = Api::namespaced(kube.clone(), namespace);
+    let secret = secrets.get_opt(&reference.name).await.map_err(failed("read a Secret of spec.standby"))?;
+    Ok(secret.and_then(|secret| secret_text(&secret, &reference.key)))
 }
 
 /// Returns the first admin token in a Secret, parsed as the members parse it.

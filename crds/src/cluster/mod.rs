@@ -20,7 +20,7 @@ pub use spec::{
     RaftSpec, RepairMode, RepairSpec, ResourcesSpec, RetentionSpec, ScaleIn, SchedulingSpec, ServiceSpec,
     ServiceType, Spread, StorageSpec, ZookeeperSpec,
 };
-pub use standby::{PromoteMode, PromoteSpec, StandbySpec, StandbyStatus};
+pub use standby::{PromoteMode, PromoteSpec, RegionIssuer, StandbySpec, StandbyStatus};
 pub use status::{
     BlockedBy, Grant, HoldfastClusterStatus, Intent, LeaderStatus, MemberState, MemberStatus,
     MembershipStatus, Outcome, PastStep, PlanStatus, PlatformStatus, QuorumStatus, VersionRange,

@@ -38,7 +38,7 @@ pub struct RecoverySpec {
 #[non_exhaustive]
 pub struct RecoveryStatus {
     /// `Proposed`: it waits for `spec.recovery.confirm`. `Stopping`: the old members
-    /// are being stopped. `Rebuilding`: Jobs prepare the volumes. `Starting`: the new
+    /// are being stopped. `Rebuilding`: their volumes are being prepared. `Starting`: the new
     /// cluster starts. `Completed`: it has started.
     pub phase: RecoveryPhase,
     /// The value for `spec.recovery.confirm`. It changes with the source, and with each outage.
@@ -78,7 +78,7 @@ pub enum RecoveryPhase {
     Proposed,
     /// The old members are being stopped.
     Stopping,
-    /// Jobs prepare the volumes.
+    /// The volumes are being prepared, each in the pod of its member.
     Rebuilding,
     /// The new cluster starts.
     Starting,

@@ -42,11 +42,12 @@ use crate::cluster::{EncryptionSpec, HoldfastClusterStatus, RecoverySpec, Securi
     printcolumn(name = "Next", type_ = "string", json_path = ".status.plan.nextStep", priority = "1"),
     printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp"),
     printcolumn(name = "Secured", type_ = "string", json_path = ".status.conditions[?(@.type==\"Secured\")].status"),
+    validation = Rule::new("has(self.spec) && has(self.spec.encryption) || !has(oldSelf.status) || !has(oldSelf.status.encryption) || !has(oldSelf.status.encryption.keysInUse) || size(oldSelf.status.encryption.keysInUse) == 0").message("encryption cannot be removed once a key is in use; restore a backup into a new cluster instead"),
     validation = Rule::new("size(self.metadata.name) <= 40").message("name must be at most 40 characters, so that derived pod names and labels fit"),
     validation = Rule::new("self.metadata.name.matches('^[a-z]([-a-z0-9]*[a-z0-9])?$')").message("name must be a valid Service name: it must start with a letter and contain no dots")
 )]
 #[serde(rename_all = "camelCase", default)]
-#[schemars(extend("x-kubernetes-validations" = [{"rule": "has(self.bootstrap) == has(oldSelf.bootstrap) && (!has(self.bootstrap) || self.bootstrap == oldSelf.bootstrap)", "message": "bootstrap is immutable"}, {"rule": "has(self.encryption) || !has(oldSelf.encryption)", "message": "encryption cannot be removed; restore a backup into a new cluster instead"}, {"rule": "has(self.standby) == has(oldSelf.standby)", "message": "standby can be set only at creation, and cannot be removed"}, {"rule": "!has(self.standby) || !has(self.bootstrap)", "message": "at most one of standby and bootstrap may be set"}]))]
+#[schemars(extend("x-kubernetes-validations" = [{"rule": "has(self.bootstrap) == has(oldSelf.bootstrap) && (!has(self.bootstrap) || self.bootstrap == oldSelf.bootstrap)", "message": "bootstrap is immutable"}, {"rule": "has(self.standby) || !has(oldSelf.standby)", "message": "standby cannot be removed"}]))]
 pub struct HoldfastClusterSpec {
     /// Number of voting members: 1, 3, 5 or 7. Three members tolerate one failure,
     /// five tolerate two and seven tolerate three.
@@ -122,8 +123,8 @@ pub struct HoldfastClusterSpec {
     /// begins one without it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub recovery: Option<RecoverySpec>,
-    /// Makes this a standby of another cluster, until it is promoted. It can be set only at
-    /// creation, and stays in the spec after the promotion.
+    /// The cluster in another region. A resource that is created with it is a standby, and
+    /// ignores `bootstrap`. It can be added to an active cluster, and cannot be removed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub standby: Option<StandbySpec>,
 }

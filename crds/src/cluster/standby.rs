@@ -6,11 +6,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::config::KeyRef;
 
-/// Makes the pods standbys of a cluster in another region, their primary. They serve only
-/// stale reads and watches until `promote` is set.
+/// The cluster in another region. A new resource runs standbys of it, which serve only stale
+/// reads and watches until `promote` is set. An active cluster becomes its standby after a
+/// planned switch to it.
 #[derive(JsonSchema, Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[schemars(extend("x-kubernetes-validations" = [{"rule": "!has(oldSelf.promote) || (has(self.promote) && self.promote.mode in [oldSelf.promote.mode, 'Forced'])", "message": "promote cannot be removed, and its mode can change only to Forced"}]))]
 #[non_exhaustive]
 pub struct StandbySpec {
     /// API URLs of the primary.
@@ -27,7 +27,7 @@ pub struct StandbySpec {
     #[schemars(length(min = 1, max = 253))]
     pub tls_name: Option<String>,
     /// Key of a Secret in the same namespace with a token of the primary that has the role
-    /// `backup`.
+    /// `admin`. The role `backup` is enough to follow.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub token_secret_ref: Option<KeyRef>,
     /// Number of standbys. Each follows the primary by itself.
@@ -37,7 +37,11 @@ pub struct StandbySpec {
     /// Follows a primary that is encrypted at rest without `spec.encryption`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub plaintext: bool,
-    /// Makes a new cluster from the most advanced standby.
+    /// Trusts the ServiceAccounts of the other region's Kubernetes like those of the same
+    /// name in this one, and adds `caSecretRef` to the CAs that pods get.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub issuer: Option<RegionIssuer>,
+    /// Makes the most advanced standby the successor of the primary.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub promote: Option<PromoteSpec>,
 }
@@ -57,9 +61,24 @@ impl StandbySpec {
             token_secret_ref: None,
             replicas: one(),
             plaintext: false,
+            issuer: None,
             promote: None,
         }
     }
+}
+
+/// The issuer of ServiceAccount tokens in the other region.
+#[derive(JsonSchema, Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct RegionIssuer {
+    /// The `issuer` in its `/.well-known/openid-configuration`.
+    #[schemars(length(max = 200), regex(pattern = r"^https://[^\s,=@?#]+$"))]
+    pub url: String,
+    /// Key of a Secret in the same namespace with its `/openid/v1/jwks`. Without it, the
+    /// members fetch the keys from the URL, which must then be public.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub keys_secret_ref: Option<KeyRef>,
 }
 
 /// The promotion of a standby.
@@ -67,25 +86,36 @@ impl StandbySpec {
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct PromoteSpec {
-    /// `Planned` waits until the primary is retired, loses nothing, and keeps sessions and
-    /// locks. `Forced` does not wait: the primary must be stopped, or cut off from its clients.
+    /// `Planned` retires the primary, loses nothing, and keeps sessions and locks.
+    /// `Forced` is for a primary that no longer serves.
     pub mode: PromoteMode,
+    /// ID of the primary to replace, from `status.standby.primaryClusterId`. The promotion
+    /// applies to no other, so it may stay in the spec. Without it, it applies only if this
+    /// resource was never active.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 128))]
+    pub cluster_id: Option<String>,
+    /// Checks whose failure does not stop the switch.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 4), inner(regex(pattern = "^(access|apis|primary|newest)$")))]
+    pub ignore: Vec<String>,
     /// Seconds for which a forced promotion grants no session or lock. Defaults to the
     /// longest TTL plus lock delay among the copied sessions, and at least 30.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0, max = 2_592_000))]
     pub quiet_seconds: Option<i32>,
-    /// Key of a Secret in the same namespace with an admin token of the primary. With it, a
-    /// Job retires the primary as soon as that responds. Without it, you must do so.
+    /// Key of a Secret in the same namespace with an admin token of the primary. It is
+    /// needed only if `tokenSecretRef` lacks that role. Without either, you must retire the
+    /// primary yourself.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub admin_token_secret_ref: Option<KeyRef>,
 }
 
 impl PromoteSpec {
-    /// Creates a promotion that does not retire the primary.
+    /// Creates a promotion with the defaults.
     #[must_use]
     pub const fn new(mode: PromoteMode) -> Self {
-        Self { mode, quiet_seconds: None, admin_token_secret_ref: None }
+        Self { mode, cluster_id: None, ignore: Vec::new(), quiet_seconds: None, admin_token_secret_ref: None }
     }
 }
 
@@ -111,4 +141,7 @@ pub struct StandbyStatus {
     /// It has every write that the primary acknowledged before this time.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub complete_as_of: Option<Time>,
+    /// ID of the cluster that this resource ran before it became a standby.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub former_cluster_id: Option<String>,
 }

@@ -249,9 +249,14 @@ pub struct HoldfastClusterStatus {
     ///
     /// `PrimaryRetired`: The primary can no longer grant locks. Only with `spec.standby`.
     /// - `Retired` (True): It is retired.
-    /// - `Retiring` (False): A Job retires it as soon as it responds.
-    /// - `RetireFailed` (False): That Job has failed. Check its log, and delete it to retry.
+    /// - `Retiring` (False): The members retire it as soon as it responds.
+    /// - `RetireFailed` (False): The Job of an operator of 0.3.0 has failed to retire it.
     /// - `NotRetired` (False): It is not known to be retired.
+    ///
+    /// `SwitchReady`: A planned switch to this standby would work now. Only on standbys.
+    /// - `ChecksPass` (True): A dry run has passed within the last minute.
+    /// - `CheckFails` (False): It has failed. The message gives the cause.
+    /// - `NotFollowing` (False): No standby follows the primary.
     ///
     /// `Encrypted`: All data is encrypted with the first key. Present only with
     /// `spec.encryption`.
@@ -577,6 +582,7 @@ pub struct BlockedBy {
     /// - `Unreachable`: The operator reaches too few members to decide.
     /// - `InFlight`: An election, a membership change or an earlier step has not
     ///   finished.
+    /// - `SwitchRefused`: A check before the switch of `spec.standby.promote` fails.
     /// - `QuorumMargin`: The step would leave too few healthy voters for a quorum.
     /// - `VoterNotHealthy`: A voter is unhealthy or has no pod.
     /// - `CatchingUp`: A member is starting or has not caught up with the Raft log.

@@ -71,25 +71,32 @@ impl PolicyWriter for Client {
 
 /// Reads the records and the namespaces of a cluster.
 pub(super) async fn read(client: &Client) -> Result<Policy, ClientError> {
+    let mut policy = read_records(client).await?;
+    let mut query = ListQuery::default();
+    loop {
+        let page = Box::pin(client.list_namespaces(&query)).await?.value;
+        let namespaces = page.items.into_iter().map(|namespace| PolicyRecord::Namespace(namespace.name));
+        policy.extend(namespaces.map(|record| (record.key(), record)));
+        query.cursor = page.next_cursor;
+        if query.cursor.is_none() {
+            return Ok(policy);
+        }
+    }
+}
+
+/// Reads only the records, which a standby lists too.
+pub(super) async fn read_records(client: &Client) -> Result<Policy, ClientError> {
     let mut records = Vec::new();
     records.extend(Box::pin(client.list_records()).await?.value.items.into_iter().map(PolicyRecord::Binding));
     records.extend(Box::pin(client.list_records()).await?.value.items.into_iter().map(PolicyRecord::Role));
     records.extend(Box::pin(client.list_records()).await?.value.items.into_iter().map(PolicyRecord::Issuer));
     records.extend(Box::pin(client.list_records()).await?.value.items.into_iter().map(PolicyRecord::Quota));
-    let mut query = ListQuery::default();
-    loop {
-        let page = Box::pin(client.list_namespaces(&query)).await?.value;
-        records.extend(page.items.into_iter().map(|namespace| PolicyRecord::Namespace(namespace.name)));
-        query.cursor = page.next_cursor;
-        if query.cursor.is_none() {
-            return Ok(records.into_iter().map(|record| (record.key(), record)).collect());
-        }
-    }
+    Ok(records.into_iter().map(|record| (record.key(), record)).collect())
 }
 
 /// Carries out a plan, and returns for each of its groups why it was rejected, if it was.
 ///
-/// Stale bindings are deleted first, so that a revocation waits for nothing else. Other stale records are deleted
+/// Stale bindings are usually deleted first, so that a revocation waits for nothing. Other stale records are deleted
 /// last, when no binding uses them.
 ///
 /// # Errors
@@ -101,7 +108,8 @@ pub(super) async fn apply(
 ) -> Result<Vec<Option<String>>, WriteError> {
     let (bindings, others): (Vec<_>, Vec<_>) =
         plan.stale.iter().partition(|key| key.0 == PolicyKind::Binding);
-    for key in bindings {
+    let (first, last) = bindings.split_at(if plan.revokes_last { 0 } else { bindings.len() });
+    for key in first {
         writer.delete(key).await?;
     }
     let mut rejections = Vec::new();
@@ -120,6 +128,9 @@ pub(super) async fn apply(
             }
             Err(unavailable) => return Err(unavailable),
         });
+    }
+    for key in last {
+        writer.delete(key).await?;
     }
     for key in others {
         // A role that another tool's binding uses may have to stay, which must not hold up the rest.

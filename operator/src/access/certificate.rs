@@ -90,7 +90,9 @@ impl<'a> CertificateIssuer<'a> {
         let secrets: Api<Secret> = Api::namespaced(kube.clone(), &cluster.namespace().unwrap_or_default());
         let found = secrets.get_opt(&names::client_ca_secret(&cluster.name_any())).await;
         match (found.map_err(failed("read the client CA"))?.as_ref().and_then(ClientCa::read), trusted) {
-            (Some(ca), Some(trusted)) => Ok(Self { kube, cluster, ca: ca.issuer, trusted }),
+            (Some(ca), Some(trusted)) if !ca.is_untrusted => {
+                Ok(Self { kube, cluster, ca: ca.issuer, trusted })
+            }
             _ => Err(NotIssued::Pending(
                 "the cluster has no CA for clients yet; see its conditions".to_owned(),
             )),
@@ -168,10 +170,15 @@ impl<'a> CertificateIssuer<'a> {
     }
 }
 
-/// That of an earlier resource of the same name counts, because garbage collection may lag.
+/// That of an earlier resource of the same name counts, because garbage collection may lag. So does one of the operator's
+/// without any owner, as Velero restores it.
 fn is_owned(secret: &Secret, access: &HoldfastAccess) -> bool {
-    let mut owners = secret.owner_references().iter();
-    owners.any(|owner| owner.kind == HoldfastAccess::kind(&()) && owner.name == access.name_any())
+    let owners = secret.owner_references();
+    let is_restored = owners.is_empty() && secret.annotations().contains_key(ANNOTATION_HASH);
+    is_restored
+        || owners
+            .iter()
+            .any(|owner| owner.kind == HoldfastAccess::kind(&()) && owner.name == access.name_any())
 }
 
 fn expiry(secret: &Secret) -> Timestamp {

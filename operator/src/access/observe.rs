@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use holdfast_crds::access::ALL_NAMESPACES;
+use holdfast_crds::names::ANNOTATION_CLUSTERS;
 use holdfast_crds::{HoldfastAccess, HoldfastCluster};
 use k8s_openapi::api::core::v1::Namespace;
 use kube::api::{ListParams, ObjectMeta};
@@ -74,9 +75,10 @@ pub(super) async fn accesses(
     list
 }
 
-/// Reads the namespaces that `spec.security.tenants` selects. One that does not exist is left out.
+/// Reads the namespaces that `spec.security.tenants` selects. One that does not exist or refuses the cluster is left out.
 pub(super) async fn tenants(
     context: &ControllerContext,
+    cluster: &ClusterKey,
     tenants: &[String],
     problems: &mut Vec<String>,
 ) -> Result<BTreeMap<String, TenantNamespace>, CallError> {
@@ -91,12 +93,17 @@ pub(super) async fn tenants(
         unwatched.map(|name| (name.clone(), TenantNamespace::Unwatched)).collect();
     if context.namespaces.is_empty() && !tenants.is_empty() {
         let all = api.list_metadata(&ListParams::default()).await.map_err(failed("list the namespaces"))?;
-        let selected = all.into_iter().filter(|namespace| is_selected(&namespace.name_any()));
+        let selected = all
+            .into_iter()
+            .filter(|namespace| is_selected(&namespace.name_any()) && admits(&namespace.metadata, cluster));
         found.extend(selected.map(|namespace| (namespace.name_any(), exists(namespace.metadata))));
     }
     for name in context.namespaces.iter().filter(|name| is_selected(name)) {
         match api.get_metadata_opt(name).await {
-            Ok(namespace) => found.extend(namespace.map(|found| (name.clone(), exists(found.metadata)))),
+            Ok(namespace) => {
+                let admitting = namespace.filter(|found| admits(&found.metadata, cluster));
+                found.extend(admitting.map(|found| (name.clone(), exists(found.metadata))));
+            }
             Err(error) => {
                 problems.push(failed("read the namespace of a tenant")(error).to_string());
                 found.insert(name.clone(), TenantNamespace::Unreadable);
@@ -104,4 +111,32 @@ pub(super) async fn tenants(
         }
     }
     Ok(found)
+}
+
+/// Whether a namespace may become a tenant of the cluster. Without the annotation, it admits all.
+fn admits(namespace: &ObjectMeta, cluster: &ClusterKey) -> bool {
+    let listed = namespace.annotations.as_ref().and_then(|all| all.get(ANNOTATION_CLUSTERS));
+    let own = format!("{}/{}", cluster.namespace, cluster.name);
+    listed.is_none_or(|listed| listed.split(',').any(|entry| entry.trim() == own))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{ANNOTATION_CLUSTERS, ClusterKey, ObjectMeta, admits};
+
+    #[test]
+    fn a_namespace_with_the_annotation_admits_only_the_clusters_that_it_lists() {
+        let cluster = ClusterKey { namespace: "data".to_owned(), name: "prod".to_owned() };
+        for (listed, expected) in
+            [(None, true), (Some(""), false), (Some("a/prod"), false), (Some("a/b, data/prod"), true)]
+        {
+            let annotations =
+                listed.map(|listed| [(ANNOTATION_CLUSTERS.to_owned(), listed.to_owned())].into());
+            assert_eq!(
+                admits(&ObjectMeta { annotations, ..ObjectMeta::default() }, &cluster),
+                expected,
+                "{listed:?}"
+            );
+        }
+    }
 }

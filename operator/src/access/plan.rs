@@ -14,6 +14,9 @@ use crate::access::records::{Origin, Policy, PolicyKind, PolicyRecord, RecordKey
 
 /// The Holdfast namespace of the pods in the cluster's own Kubernetes namespace.
 pub(super) const DEFAULT_NAMESPACE: &str = "default";
+/// The name of a role without rules, which records that the cluster has been open. Backups and standbys have it too, so the
+/// clients of a copy stay in the same Holdfast namespace.
+const BEGAN_OPEN: &str = "k8s-began-open";
 /// Limit of the `HoldfastAccess` resources of one tenant for one cluster. Those with a certificate count first, then the oldest.
 pub(super) const TENANT_ACCESSES_MAX: usize = 64;
 /// Limit of the subjects and rule names in them, so that no tenant can fill the policy.
@@ -35,6 +38,19 @@ pub(super) struct PlanInputs<'a> {
     pub(super) namespaces: &'a BTreeMap<String, TenantNamespace>,
     pub(super) accesses: &'a AccessList,
     pub(super) current: &'a Policy,
+    /// Whether the status says that the cluster has been open.
+    pub(super) began_open: bool,
+    /// Present if the cluster has `spec.standby`.
+    pub(super) region: Option<Region<'a>>,
+}
+
+/// One of two regions that take turns in writing the policy.
+#[derive(Clone, Copy)]
+pub(super) struct Region<'a> {
+    /// The UID of its resource. It is added to those of its namespaces, so that the other region's can be recognized.
+    pub(super) uid: &'a str,
+    /// Whether the ServiceAccounts of the other region are trusted.
+    pub(super) trusts_other: bool,
 }
 
 /// Records that are written in order. One that fails stops the rest of its group.
@@ -66,6 +82,9 @@ pub(super) struct PolicyPlan {
     pub(super) groups: Vec<RecordGroup>,
     /// The operator's records that should no longer exist.
     pub(super) stale: Vec<RecordKey>,
+    /// Whether stale bindings are deleted after the others are written. After a switch, each grant of the other region gives way to
+    /// its twin, and its clients must not notice that.
+    pub(super) revokes_last: bool,
     /// The tenants, including those whose namespace is unreadable.
     pub(super) tenants: BTreeSet<String>,
     /// The namespaces that `*` selects, but whose name is taken by a Holdfast namespace that is not theirs.
@@ -84,6 +103,14 @@ fn tenant_record(tenant: &str) -> String {
     format!("k8s-tenant-{tenant}")
 }
 
+pub(super) fn records_open_past(policy: &Policy) -> bool {
+    policy.contains_key(&(PolicyKind::Role, BEGAN_OPEN.to_owned()))
+}
+
+pub(super) fn has_tenant(policy: &Policy, name: &str) -> bool {
+    policy.contains_key(&(PolicyKind::Binding, tenant_record(name)))
+}
+
 fn service_accounts(namespace: &str) -> String {
     format!("sa:{namespace}/*")
 }
@@ -91,13 +118,22 @@ fn service_accounts(namespace: &str) -> String {
 pub(super) fn plan(inputs: &PlanInputs<'_>) -> PolicyPlan {
     let mut plan = PolicyPlan { groups: vec![home_group(inputs.home)], ..PolicyPlan::default() };
     plan.groups.extend(inputs.security.issuers.iter().map(issuer_group));
+    if inputs.began_open || records_open_past(inputs.current) {
+        let role = Role {
+            name: BEGAN_OPEN.to_owned(),
+            rules: Vec::new(),
+            managed_by: Some(Origin::Cluster.managed_by()),
+        };
+        plan.groups.push(RecordGroup { origin: Origin::Cluster, records: vec![PolicyRecord::Role(role)] });
+    }
+    plan.revokes_last = inputs.region.is_some();
     for (name, namespace) in inputs.namespaces.iter().filter(|(name, _)| *name != inputs.home) {
         let uid = match namespace {
             TenantNamespace::Exists { uid, .. } if !inputs.may_have_namespace(name, uid) => {
                 plan.withheld.insert(name.clone());
                 continue;
             }
-            TenantNamespace::Exists { uid, .. } => Some(uid.clone()),
+            TenantNamespace::Exists { uid, .. } => Some(inputs.recorded_uid(uid)),
             TenantNamespace::Unwatched | TenantNamespace::Unreadable => None,
         };
         plan.tenants.insert(name.clone());
@@ -151,11 +187,34 @@ impl PlanInputs<'_> {
     /// must be new or created for this very namespace: any user who may create a namespace could otherwise read the
     /// data of a deleted one.
     fn may_have_namespace(&self, name: &str, uid: &str) -> bool {
-        let quota = self.current.get(&(PolicyKind::Quota, tenant_record(name)));
-        let is_own =
-            matches!(quota, Some(PolicyRecord::Quota(quota)) if quota.tenant_uid.as_deref() == Some(uid));
+        let is_local = |recorded: &str| recorded.split('@').next() == Some(uid);
+        let is_own = self.tenant_uid(name).is_some_and(is_local) || self.is_of_other_region(name);
         let is_new = !self.has_namespace(name) && name != DEFAULT_NAMESPACE;
         self.is_named(name) || ((is_own || is_new) && !self.is_reserved(name))
+    }
+
+    fn recorded_uid(&self, uid: &str) -> String {
+        self.region.map_or_else(|| uid.to_owned(), |region| format!("{uid}@{}", region.uid))
+    }
+
+    fn tenant_uid(&self, name: &str) -> Option<&str> {
+        let Some(PolicyRecord::Quota(quota)) = self.current.get(&(PolicyKind::Quota, tenant_record(name)))
+        else {
+            return None;
+        };
+        quota.tenant_uid.as_deref()
+    }
+
+    /// Whether a tenant had its rights in the other region at the switch. Namespaces of one name are one tenant in both.
+    fn is_of_other_region(&self, name: &str) -> bool {
+        let Some((region, recorded)) = self.region.zip(self.tenant_uid(name)) else { return false };
+        has_tenant(self.current, name) && recorded.split('@').nth(1) != Some(region.uid)
+    }
+
+    /// Whether such a tenant keeps its rights, although this Kubernetes has no namespace of its name.
+    fn stays_remote(&self, name: &str) -> bool {
+        let is_selected = self.is_named(name) || self.is_named(ALL_NAMESPACES);
+        is_selected && self.region.is_some_and(|region| region.trusts_other) && self.is_of_other_region(name)
     }
 
     fn has_certificate(&self, access: &HoldfastAccess) -> bool {
@@ -182,7 +241,7 @@ impl PlanInputs<'_> {
             Some(Origin::Tenant(name)) if matches!(record, PolicyRecord::Quota(_)) => {
                 !self.has_namespace(&name) && !self.is_unreadable(&name)
             }
-            Some(Origin::Tenant(name)) => !self.is_unreadable(&name),
+            Some(Origin::Tenant(name)) => !self.is_unreadable(&name) && !self.stays_remote(&name),
             Some(Origin::Access { namespace, .. }) => {
                 let is_watched = self.namespaces.get(&namespace) != Some(&TenantNamespace::Unwatched);
                 let may_grant = namespace == self.home || (is_watched && plan.tenants.contains(&namespace));

@@ -10,7 +10,8 @@ use serde_json::{Value, json};
 use crate::access::apply::{PolicyWriter, WriteError, apply};
 use crate::access::observe::{AccessList, TenantNamespace};
 use crate::access::plan::{
-    Ineligible, PlanInputs, PolicyPlan, TENANT_ACCESSES_MAX, TENANT_BYTES_MAX, TENANT_CERTIFICATES_MAX, plan,
+    Ineligible, PlanInputs, PolicyPlan, Region, TENANT_ACCESSES_MAX, TENANT_BYTES_MAX,
+    TENANT_CERTIFICATES_MAX, plan,
 };
 use crate::access::records::{Policy, PolicyKind, PolicyRecord, RecordKey};
 
@@ -23,6 +24,8 @@ struct TestCluster {
     api_namespaces: BTreeSet<String>,
     namespaces: BTreeMap<String, TenantNamespace>,
     accesses: AccessList,
+    began_open: bool,
+    region: Option<Region<'static>>,
     policy: Policy,
     writes: usize,
     /// The number of writes after which the cluster is unavailable.
@@ -55,6 +58,8 @@ impl TestCluster {
             api_namespaces: BTreeSet::new(),
             namespaces: BTreeMap::new(),
             accesses: AccessList::default(),
+            began_open: false,
+            region: None,
             policy: Policy::new(),
             writes: 0,
             writes_max: usize::MAX,
@@ -107,6 +112,8 @@ impl TestCluster {
             namespaces,
             accesses,
             current: &current,
+            began_open: self.began_open,
+            region: self.region,
         });
         let rejections = apply(self, &plan, &current).await?;
         Ok((plan, rejections))
@@ -173,6 +180,41 @@ async fn a_recreated_namespace_inherits_nothing_until_it_is_named() {
     cluster.security.tenants.pop();
     cluster.reconcile().await;
     assert_eq!(cluster.bindings(), ["owner shop token:a", HOME, SHOP]);
+}
+
+#[tokio::test]
+async fn the_tenants_of_both_regions_work_after_a_switch_and_a_deleted_one_stays_deleted() {
+    const REMOTE: &str = "user remote sa:remote/*";
+    let mut cluster = TestCluster::new(&["*"]);
+    cluster.create_namespace("remote", "eu-remote");
+    cluster.create_namespace("deleted", "eu-deleted");
+    cluster.reconcile().await;
+    cluster.namespaces.remove("deleted");
+    cluster.reconcile().await;
+
+    cluster.region = Some(Region { uid: "us", trusts_other: true });
+    cluster.namespaces.remove("remote");
+    cluster.create_namespace("shop", "us-shop");
+    cluster.create_namespace("deleted", "us-deleted");
+    cluster.reconcile().await;
+    assert_eq!(cluster.bindings(), [HOME, REMOTE, SHOP]);
+
+    cluster.create_namespace("shop", "us-second");
+    cluster.reconcile().await;
+    assert_eq!(cluster.bindings(), [HOME, REMOTE]);
+    cluster.region = Some(Region { uid: "us", trusts_other: false });
+    cluster.reconcile().await;
+    assert_eq!(cluster.bindings(), [HOME]);
+}
+
+#[tokio::test]
+async fn a_copy_of_the_policy_keeps_the_record_of_an_open_past() {
+    let mut cluster = TestCluster::new(&["*"]);
+    for (began_open, is_recorded) in [(false, false), (true, true), (false, true)] {
+        cluster.began_open = began_open;
+        cluster.reconcile().await;
+        assert_eq!(super::plan::records_open_past(&cluster.policy), is_recorded);
+    }
 }
 
 #[tokio::test]

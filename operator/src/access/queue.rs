@@ -22,7 +22,7 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::access::ClusterKey;
 use crate::access::certificate::CLIENT_OF;
-use crate::access::observe::GuardedAccess;
+use crate::access::observe::{GuardedAccess, is_available};
 use crate::access::reconciler::{AccessReconciler, Requeue};
 use crate::access::trust::{LABEL_TRUST, cluster_of};
 use crate::controller::{ControllerContext, scoped_api};
@@ -96,6 +96,7 @@ impl Schedule {
         match requeue {
             Requeue::Never => {}
             Requeue::Periodically => self.add(key, now + RESYNC_INTERVAL),
+            Requeue::Polling => self.add(key, now + RETRY_DELAY),
             Requeue::Soon => {
                 self.failures.insert(key.clone(), failures.saturating_add(1));
                 self.add(key, now + if failures < RETRIES_MAX { RETRY_DELAY } else { RESYNC_INTERVAL });
@@ -170,7 +171,7 @@ fn triggers(context: &ControllerContext) -> Vec<BoxStream<'static, Trigger>> {
 
 fn summary(cluster: &HoldfastCluster) -> String {
     let status = cluster.status.as_ref().map(|status| (&status.cluster_id, &status.security));
-    format!("{:?}", (&cluster.metadata.uid, cluster.metadata.generation, status))
+    format!("{:?}", (&cluster.metadata.uid, cluster.metadata.generation, status, is_available(cluster)))
 }
 
 /// Maps each changed object, and whether it was deleted, to a trigger. A watch that fails, for example for a missing

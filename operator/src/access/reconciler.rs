@@ -13,15 +13,18 @@ use kube::{Api, Resource, ResourceExt};
 use crate::access::apply::{self, WriteError};
 use crate::access::certificate::{self, CertificateIssuer, NotIssued};
 use crate::access::observe::{self, AccessList, TenantNamespace, is_available};
-use crate::access::plan::{DEFAULT_NAMESPACE, Ineligible, PlanInputs, PolicyPlan, access_binding, plan};
+use crate::access::plan::{
+    DEFAULT_NAMESPACE, Ineligible, PlanInputs, PolicyPlan, Region, access_binding, has_tenant, plan,
+    records_open_past,
+};
 use crate::access::records::Origin;
-use crate::access::trust::TrustMaps;
+use crate::access::trust::{TrustMaps, trusted_cas};
 use crate::access::{ClusterKey, INCOMPLETE};
 use crate::cluster::{effects, last_valid};
 use crate::condition::{ConditionStatus, ConditionValue, reason_of, set_condition, set_stalled};
 use crate::controller::{ControllerContext, publish_event};
 use crate::kubernetes::{CallError, failed, now, post_params};
-use crate::members::{ca_bundle, serves_tls, service_client};
+use crate::members::{began_open, serves_tls, service_client};
 
 /// Deadline of a call to the cluster with all its retries. It outlasts an election.
 const CALL_DEADLINE: Duration = Duration::from_secs(5);
@@ -54,6 +57,8 @@ pub(super) enum Requeue {
     Periodically,
     /// Something failed that may succeed in a moment.
     Soon,
+    /// The rights of a tenant must end as soon as its namespace is gone.
+    Polling,
 }
 
 /// The result of writing a cluster's policy.
@@ -62,6 +67,7 @@ struct WrittenPolicy {
     /// For each group of the plan.
     rejections: Vec<Option<String>>,
     namespaces: BTreeMap<String, TenantNamespace>,
+    began_open: bool,
 }
 
 impl AccessReconciler {
@@ -143,7 +149,7 @@ impl AccessReconciler {
         problems: &mut Vec<String>,
     ) -> Result<Requeue, CallError> {
         let mut maps = TrustMaps::list(&self.context, key, problems).await;
-        let ca = ca_bundle(&self.context.kube, cluster).await?;
+        let ca = Box::pin(trusted_cas(&self.context.kube, cluster)).await?;
         let issuer = Box::pin(CertificateIssuer::new(&self.context.kube, cluster, ca.as_deref())).await;
         // A new CA must reach the clients even while the cluster is unavailable.
         let mut failed_writes = BTreeMap::new();
@@ -159,6 +165,11 @@ impl AccessReconciler {
         let is_serving =
             serves_tls(cluster) && cluster.status.as_ref().is_some_and(|status| status.cluster_id.is_some());
         let (Some(security), Some(ca), true) = (&cluster.spec.security, &ca, is_serving) else {
+            let mut requeue = Requeue::Periodically;
+            if let Some(ca) = ca.as_ref().filter(|_| cluster.spec.standby.is_some() && is_available(cluster))
+            {
+                requeue = Box::pin(self.write_maps_of_standby(key, cluster, ca, &mut maps, problems)).await?;
+            }
             self.report_unavailable(
                 accesses,
                 &issuer,
@@ -166,7 +177,7 @@ impl AccessReconciler {
                 problems,
             )
             .await;
-            return Ok(Requeue::Periodically);
+            return Ok(requeue);
         };
         let written = match Box::pin(self.write_policy(key, cluster, security, accesses, problems)).await {
             Ok(written) => written,
@@ -179,6 +190,7 @@ impl AccessReconciler {
                 return Ok(Requeue::Soon);
             }
         };
+        maps.began_open = written.began_open;
         // A pod starts once its ConfigMap exists, so that comes after its binding.
         for (tenant, namespace) in &written.namespaces {
             let is_active = matches!(namespace, TenantNamespace::Exists { is_terminating: false, .. });
@@ -194,6 +206,38 @@ impl AccessReconciler {
         let is_synced = written.rejections.first().is_some_and(Option::is_none);
         problems.extend(maps.write(cluster, ca, &key.namespace, is_synced).await.err());
         Box::pin(self.report(accesses, &issuer, &written, problems)).await;
+        // Without a watch of namespaces, only the deletion of its ConfigMap has announced the end of one.
+        let is_ending =
+            |it: &TenantNamespace| matches!(it, TenantNamespace::Exists { is_terminating: true, .. });
+        let must_poll = !self.context.namespaces.is_empty() && written.namespaces.values().any(is_ending);
+        Ok(if must_poll { Requeue::Polling } else { Requeue::Periodically })
+    }
+
+    /// Lets pods start beside a standby, which has the bindings of its primary.
+    async fn write_maps_of_standby(
+        &self,
+        key: &ClusterKey,
+        cluster: &HoldfastCluster,
+        ca: &str,
+        maps: &mut TrustMaps<'_>,
+        problems: &mut Vec<String>,
+    ) -> Result<Requeue, CallError> {
+        let Ok(client) = service_client(&self.context.kube, cluster).await else { return Ok(Requeue::Soon) };
+        let Ok(policy) = apply::read_records(&client.with_deadline(CALL_DEADLINE)).await else {
+            return Ok(Requeue::Soon);
+        };
+        maps.began_open = records_open_past(&policy);
+        let selected =
+            cluster.spec.security.as_ref().map(|security| security.tenants.as_slice()).unwrap_or_default();
+        let namespaces = observe::tenants(&self.context, key, selected, problems).await?;
+        let is_tenant = |(name, namespace): &(String, TenantNamespace)| {
+            matches!(namespace, TenantNamespace::Exists { is_terminating: false, .. })
+                && has_tenant(&policy, name)
+        };
+        for name in namespaces.into_iter().filter(is_tenant).map(|(name, _)| name).chain(cluster.namespace())
+        {
+            problems.extend(maps.write(cluster, ca, &name, false).await.err());
+        }
         Ok(Requeue::Periodically)
     }
 
@@ -208,13 +252,14 @@ impl AccessReconciler {
         let client = service_client(&self.context.kube, cluster).await.map_err(|error| error.to_string())?;
         let mut client = client.with_deadline(CALL_DEADLINE);
         let current = apply::read(&client).await.map_err(|error| error.to_string())?;
-        let namespaces = observe::tenants(&self.context, &security.tenants, problems).await;
+        let namespaces = observe::tenants(&self.context, key, &security.tenants, problems).await;
         let namespaces = namespaces.map_err(|error| error.to_string())?;
         let home = &key.namespace;
         // While an edit is invalid, the members run with the recorded spec.
         let recorded = last_valid::recorded(cluster);
         let apis = recorded.iter().chain([&cluster.spec]).flat_map(effects::api_namespaces);
         let api_namespaces = &apis.filter_map(|(_, namespace)| namespace.map(str::to_owned)).collect();
+        let uid = cluster.uid().unwrap_or_default();
         let plan = plan(&PlanInputs {
             home,
             security,
@@ -222,10 +267,16 @@ impl AccessReconciler {
             namespaces: &namespaces,
             accesses,
             current: &current,
+            began_open: began_open(cluster),
+            region: cluster
+                .spec
+                .standby
+                .as_ref()
+                .map(|standby| Region { uid: &uid, trusts_other: standby.issuer.is_some() }),
         });
         let rejections = apply::apply(&mut client, &plan, &current).await;
         let rejections = rejections.map_err(|error: WriteError| error.to_string())?;
-        Ok(WrittenPolicy { plan, rejections, namespaces })
+        Ok(WrittenPolicy { plan, rejections, namespaces, began_open: records_open_past(&current) })
     }
 
     /// Writes the result of each `HoldfastAccess` to its status, and adds the other failures to `problems`.

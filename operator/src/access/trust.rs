@@ -14,8 +14,8 @@ use crate::access::plan::DEFAULT_NAMESPACE;
 use crate::access::{ClusterKey, INCOMPLETE};
 use crate::cluster::build::{Overrides, set_labels};
 use crate::controller::{ControllerContext, scoped_api};
-use crate::kubernetes::{describe_error, is_not_found, post_params};
-use crate::members::{API_PORT, began_open};
+use crate::kubernetes::{CallError, describe_error, is_not_found, post_params};
+use crate::members::{API_PORT, began_open, ca_bundle, referenced_text};
 
 /// Label on the operator's trust ConfigMaps. Its value is their namespace, so a user's copy in another namespace is
 /// not the operator's.
@@ -37,6 +37,22 @@ pub(crate) async fn pending(kube: &kube::Client, cluster: &HoldfastCluster) -> O
         )),
         Err(error) => Some(format!("read the ConfigMap {name}: {}", describe_error(&error))),
     }
+}
+
+/// Returns the CAs that clients get: the cluster's own, and with `spec.standby.issuer` those of the other region.
+pub(super) async fn trusted_cas(
+    kube: &kube::Client,
+    cluster: &HoldfastCluster,
+) -> Result<Option<String>, CallError> {
+    let Some(mut bundle) = ca_bundle(kube, cluster).await? else { return Ok(None) };
+    let trusted = cluster.spec.standby.as_ref().filter(|standby| standby.issuer.is_some());
+    if let Some(reference) = trusted.and_then(|standby| standby.ca_secret_ref.as_ref()) {
+        let pem = referenced_text(kube, &cluster.namespace().unwrap_or_default(), reference).await?;
+        // Only certificates leave the Secret.
+        let certificates = pem.and_then(|pem| holdfast_runtime::pki::inspect(&pem).ok());
+        bundle.extend(certificates.into_iter().flatten().map(|certificate| certificate.pem));
+    }
+    Ok(Some(bundle))
 }
 
 fn generation(cluster: &HoldfastCluster) -> String {
@@ -66,6 +82,8 @@ pub(super) struct TrustMaps<'a> {
     name: String,
     /// By namespace.
     existing: BTreeMap<String, ConfigMap>,
+    /// Whether the policy records that the cluster has been open. Until it is read, the ConfigMaps show that.
+    pub(super) began_open: bool,
 }
 
 impl<'a> TrustMaps<'a> {
@@ -90,7 +108,11 @@ impl<'a> TrustMaps<'a> {
                 }
             }
         }
-        Self { context, name, existing }
+        let names_no_namespace =
+            |map: &ConfigMap| map.data.as_ref().is_some_and(|data| !data.contains_key("namespace"));
+        let began_open =
+            existing.get(&key.namespace).is_some_and(|map| is_managed(map) && names_no_namespace(map));
+        Self { context, name, existing, began_open }
     }
 
     /// The namespaces that have one of the operator's.
@@ -115,7 +137,10 @@ impl<'a> TrustMaps<'a> {
         wanted.metadata.namespace = Some(namespace.to_owned());
         wanted.labels_mut().insert(LABEL_TRUST.to_owned(), namespace.to_owned());
         set_labels(&mut wanted.metadata, &Overrides::of(cluster).labels);
-        wanted.data = Some(data(cluster, ca, namespace));
+        let data = wanted.data.insert(data(cluster, ca, namespace));
+        if self.began_open {
+            data.remove("namespace");
+        }
         // An owner must be in the same namespace.
         if cluster.metadata.namespace == wanted.metadata.namespace {
             wanted.metadata.owner_references = cluster.owner_ref(&()).map(|owner| vec![owner]);

@@ -183,7 +183,7 @@ impl BackupReconciler {
         Ok(Some(BackupJob {
             uid: job.uid().unwrap_or_default(),
             is_deleting: job.metadata.deletion_timestamp.is_some(),
-            state: job_state(&job),
+            state: job_state(&job, &pods.items),
             termination_message: termination_message(&pods.items),
             obstacle: Box::pin(job_obstacle(&self.kube, &job, &pods.items)).await,
         }))

@@ -123,6 +123,7 @@ pub(crate) const fn needs_user_action(guard: Guard) -> bool {
         | Guard::ReplacementRate
         | Guard::MachineUnreachable
         | Guard::EarlierResource
+        | Guard::SwitchRefused
         | Guard::Securing => false,
     }
 }
@@ -153,9 +154,9 @@ impl<'a> ConditionInputs<'a> {
 
     /// The names of the pods with an outdated template.
     fn outdated(self) -> Vec<String> {
-        let hash = Some(&self.desired.spec_hash);
-        let is_outdated =
-            |seen: &ObservedSlot| seen.pod.as_ref().is_some_and(|pod| pod.spec_hash.as_ref() != hash);
+        let is_outdated = |seen: &ObservedSlot| {
+            seen.pod.as_ref().is_some_and(|pod| !self.desired.accepts(pod.spec_hash.as_ref()))
+        };
         self.slots().filter(|(_, seen)| is_outdated(seen)).map(|(pod, _)| pod).collect()
     }
 

@@ -50,6 +50,8 @@ pub(super) struct ReconcileMemory {
     pub(super) text_written_at: Option<Instant>,
     /// When the API server last pruned the version and level fields from the status, if it still does.
     pub(super) levels_pruned_at: Option<Instant>,
+    /// The last dry run of a switch.
+    pub(super) rehearsal: Option<super::standby::Rehearsal>,
     /// Whether the warning that the cluster is open has been published.
     pub(super) is_open_reported: bool,
     /// Recent warnings, with the time at which each was published.

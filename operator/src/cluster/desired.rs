@@ -5,8 +5,8 @@ use std::ops::Range;
 
 use holdfast_crds::cluster::{
     ClientCaSpec, Deletion, EncryptionSpec, FromBackup, LogSpec, PodTemplateSpec, PromoteSpec, PullPolicy,
-    RaftSpec, RecoverySpec, RepairSpec, ResourcesSpec, ScaleIn, SchedulingSpec, SecurityMode, SecuritySpec,
-    ServiceSpec, StandbySpec,
+    RaftSpec, RecoverySpec, RegionIssuer, RepairSpec, ResourcesSpec, ScaleIn, SchedulingSpec, SecurityMode,
+    SecuritySpec, ServiceSpec, StandbySpec,
 };
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 
@@ -90,6 +90,8 @@ pub struct PodShape {
     pub encryption: Option<EncryptionSpec>,
     /// The primary, until the standbys are promoted.
     pub standby: Option<StandbySpec>,
+    /// The issuer of the other region's ServiceAccount tokens.
+    pub region_issuer: Option<RegionIssuer>,
 }
 
 /// The security settings in the pod template.
@@ -153,6 +155,8 @@ pub struct Desired {
     pub pods: PodShape,
     /// Hash of the resulting pod template.
     pub spec_hash: SpecHash,
+    /// After a promotion, the hash of the standbys' template. Their pods are members now, and need no restart.
+    pub standby_hash: Option<SpecHash>,
     /// The volumes.
     pub storage: Storage,
     /// Policy for replacing members that lost their data.
@@ -187,7 +191,21 @@ impl Desired {
     /// Gives the pods the template of members.
     pub(crate) fn end_standby(&mut self) {
         self.pods.standby = None;
-        self.spec_hash = spec_hash(&pod_template(&self.identity, &self.pods));
+        self.hash_templates();
+    }
+
+    /// Computes the hashes after a change of the pods.
+    pub(crate) fn hash_templates(&mut self) {
+        let hash = |pods: &PodShape| spec_hash(&pod_template(&self.identity, pods));
+        let promoted = self.standby.clone().filter(|_| !self.is_standby());
+        self.standby_hash =
+            promoted.map(|standby| hash(&PodShape { standby: Some(standby), ..self.pods.clone() }));
+        self.spec_hash = hash(&self.pods);
+    }
+
+    /// Whether a pod with this template matches the spec.
+    pub(crate) fn accepts(&self, hash: Option<&SpecHash>) -> bool {
+        hash.is_some_and(|hash| *hash == self.spec_hash || Some(hash) == self.standby_hash.as_ref())
     }
 
     /// Returns the slots that are meant for observers.
@@ -201,6 +219,6 @@ impl Desired {
             let spec = self.security.clone().unwrap_or_else(|| SecuritySpec::new(mode));
             MemberSecurity { mode, ..MemberSecurity::of(&spec) }
         });
-        self.spec_hash = spec_hash(&pod_template(&self.identity, &self.pods));
+        self.hash_templates();
     }
 }

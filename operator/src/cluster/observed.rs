@@ -7,6 +7,7 @@ use std::fmt;
 use holdfast_api::cluster::{ClusterView, LogPosition, NodeId};
 use holdfast_api::gossip::GossipView;
 use holdfast_api::operating::StandbyView;
+use holdfast_api::succession::{PredecessorView, SuccessorView};
 use holdfast_crds::HoldfastClusterStatus;
 use holdfast_crds::cluster::FromBackup;
 use jiff::Timestamp;
@@ -29,7 +30,7 @@ pub struct Observed {
     pub slots: BTreeMap<Slot, ObservedSlot>,
     /// Whether the keys Secret exists and is complete.
     pub has_keys: bool,
-    /// The Job that restores a backup into the first PVC, or prepares a PVC in a recovery.
+    /// The Job that restores a backup into the first PVC, or the pod that prepares a PVC in a recovery.
     pub restore: Option<ObservedJob>,
     /// Whether the PVCs' storage class allows expansion. `None` if it was not read, or may not be.
     pub can_grow_volumes: Option<bool>,
@@ -180,7 +181,7 @@ pub enum VolumeState {
     Unknown,
 }
 
-/// An observed Job.
+/// An observed Job, or a pod that runs one command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ObservedJob {
     pub uid: String,
@@ -189,6 +190,20 @@ pub struct ObservedJob {
     pub obstacle: Option<Obstacle>,
     /// The UID of the PVC that it prepares, in a recovery.
     pub claim_uid: Option<String>,
+    /// Its slot, if it is no Job but the pod of a member.
+    pub slot: Option<Slot>,
+    /// Whether no Kubernetes node that works can run that pod.
+    pub is_stranded: bool,
+}
+
+impl ObservedJob {
+    /// Returns its kind and name.
+    pub(crate) fn title(&self, cluster: &str) -> String {
+        match self.slot {
+            Some(slot) => format!("pod {}", holdfast_crds::names::pod(cluster, slot.0)),
+            None => format!("Job {}", holdfast_crds::names::restore_job(cluster)),
+        }
+    }
 }
 
 /// The cause that Kubernetes reports for an object that makes no progress.
@@ -248,16 +263,39 @@ pub struct MemberResponse {
     pub standby: Option<StandbyView>,
     /// Whether its cluster is retired.
     pub is_retired: bool,
+    /// The clusters that its own has replaced, the newest first.
+    pub predecessors: Vec<PredecessorView>,
+    /// The cluster that replaces its own.
+    pub successor: Option<SuccessorView>,
+    /// Whether a standby has followed its cluster lately.
+    pub has_standbys: bool,
+    /// Whether it accepts ZooKeeper clients without TLS, from whichever source it has that setting.
+    pub allows_plaintext: bool,
 }
 
 impl MemberResponse {
     /// Creates a response that has only these views.
     pub(crate) const fn new(cluster: ClusterView, gossip: Option<GossipView>) -> Self {
-        Self { cluster, gossip, last_log: None, standby: None, is_retired: false }
+        Self {
+            cluster,
+            gossip,
+            last_log: None,
+            standby: None,
+            is_retired: false,
+            predecessors: Vec::new(),
+            successor: None,
+            has_standbys: false,
+            allows_plaintext: false,
+        }
     }
 }
 
 impl Observed {
+    /// Returns the responses of all pods.
+    pub(crate) fn responses(&self) -> impl Iterator<Item = &MemberResponse> {
+        self.slots.values().filter_map(|seen| seen.answer.as_ref())
+    }
+
     /// Whether the leader reports that the cluster is retired.
     pub(crate) fn is_retired(&self) -> bool {
         let leader = self.led().map(|view| view.node_id);

@@ -32,8 +32,7 @@ pub(crate) fn blocked_pods<'a>(desired: &Desired, observed: &'a Observed) -> Vec
     let cluster = &desired.identity.name;
     let set = observed.stateful_set.as_ref().and_then(|set| set.obstacle.as_ref());
     let set = set.map(|obstacle| (format!("StatefulSet {}", names::stateful_set(cluster)), obstacle));
-    let job = observed.restore.as_ref().and_then(|job| job.obstacle.as_ref());
-    let job = job.map(|obstacle| (format!("Job {}", names::restore_job(cluster)), obstacle));
+    let job = observed.restore.as_ref().and_then(|job| Some((job.title(cluster), job.obstacle.as_ref()?)));
     let slots = observed.slots.iter().filter_map(|(slot, seen)| {
         let pod = names::pod(cluster, slot.0);
         let mut members = observed.status.members.iter();

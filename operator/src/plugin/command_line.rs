@@ -9,6 +9,7 @@ use holdfast_api::duration;
 use crate::exit::EXIT_CODES;
 use crate::plugin::output::OutputFormat;
 use crate::plugin::recover::RecoverArgs;
+use crate::plugin::switchover::SwitchoverArgs;
 
 /// Inspect and manage Holdfast clusters on Kubernetes.
 ///
@@ -167,6 +168,19 @@ pub(super) enum PluginCommand {
   kubectl holdfast recover prod --confirm r5d1f0c9a7b --identity-secret backup-key/key.txt"
     )]
     Recover(RecoverArgs),
+    /// Make a standby the successor of its primary
+    ///
+    /// Run it in the region that is to take over. It shows the checks, sets
+    /// `spec.standby.promote` for the present primary, and waits until the new cluster serves.
+    /// If a check fails, it changes nothing and exits with 4. It can be repeated.
+    #[command(
+        verbatim_doc_comment,
+        after_help = "Examples:
+  kubectl holdfast switchover prod --dry-run
+  kubectl holdfast switchover prod
+  kubectl holdfast switchover prod --force"
+    )]
+    Switchover(SwitchoverArgs),
     /// Replace the operator's CA of a secured cluster
     ///
     /// The operator adds a new CA to the trusted ones, switches the members' certificate after

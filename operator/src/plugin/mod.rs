@@ -27,6 +27,7 @@ mod console;
 mod locks;
 mod recover;
 mod rotate;
+mod switchover;
 mod transfer;
 
 mod forward;
@@ -92,6 +93,7 @@ async fn run(CommandLine { globals, command }: CommandLine) -> Result<(), Plugin
             transfer::run(&target.await?, cluster.as_deref(), to.as_deref(), format).await
         }
         PluginCommand::Recover(args) => recover::run(&target.await?, args, format).await,
+        PluginCommand::Switchover(args) => Box::pin(switchover::run(&target.await?, args, format)).await,
         PluginCommand::RotateCa { cluster } => rotate::run(&target.await?, cluster.as_deref(), format).await,
         PluginCommand::Backup(args) => {
             let (cluster, destination) = args.read().map_err(|why| {

@@ -1,12 +1,12 @@
 //! `kubectl holdfast recover`: shows the recovery that the operator proposes, and confirms it.
 
 use std::io::IsTerminal as _;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use clap::Args;
 use holdfast_api::duration;
 use holdfast_crds::HoldfastCluster;
-use holdfast_crds::cluster::{RecoveryPhase, RecoverySpec, RecoveryStatus};
+use holdfast_crds::cluster::{RecoveryPhase, RecoveryStatus};
 use holdfast_crds::config::KeyRef;
 use kube::api::{Patch, PatchParams};
 use kube::{Api, ResourceExt};
@@ -16,6 +16,11 @@ use crate::exit::ExitReason;
 use crate::plugin::error::PluginError;
 use crate::plugin::output::{self, OutputFormat};
 use crate::plugin::target::KubeTarget;
+
+/// The time for which the command waits until the operator begins.
+const START_TIMEOUT: Duration = Duration::from_secs(20);
+/// The interval at which it reads the status meanwhile.
+pub(super) const POLL_PERIOD: Duration = Duration::from_millis(250);
 
 /// The arguments of `recover`.
 #[derive(Debug, Args)]
@@ -34,7 +39,7 @@ pub(super) struct RecoverArgs {
     identity_secret: Option<KeyRef>,
 }
 
-fn key_ref(text: &str) -> Result<KeyRef, &'static str> {
+pub(super) fn key_ref(text: &str) -> Result<KeyRef, &'static str> {
     let (name, key) = text.split_once('/').ok_or("expected NAME/KEY, such as backup-key/key.txt")?;
     Ok(KeyRef { name: name.to_owned(), key: key.to_owned() })
 }
@@ -76,11 +81,11 @@ pub(super) async fn run(
         ));
     }
 
-    let mut spec = RecoverySpec::default();
-    spec.confirm = given;
-    spec.identity_secret_ref = args.identity_secret;
-    spec.quiet_seconds =
-        args.quiet_period.map(|period| i32::try_from(period.as_millis().div_ceil(1_000)).unwrap_or(i32::MAX));
+    // A null removes the option of an earlier recovery. The key of the backups stays valid.
+    let mut spec = json!({"confirm": given, "quietSeconds": args.quiet_period.map(whole_seconds)});
+    if let Some(secret) = args.identity_secret {
+        spec["identitySecretRef"] = json!(secret);
+    }
     let clusters: Api<HoldfastCluster> = Api::namespaced(target.kube.clone(), &target.namespace);
     let patch = Patch::Merge(json!({"spec": {"recovery": spec}}));
     clusters.patch_metadata(&name, &PatchParams::default(), &patch).await.map_err(|error| {
@@ -92,8 +97,33 @@ pub(super) async fn run(
     })?;
     if cluster.spec.paused {
         output::warning("spec.paused is set, so the recovery starts only when it is unset");
+    } else {
+        Box::pin(await_start(target, &name, &recovery.id)).await?;
     }
     output::note(&format!("confirmed; `kubectl holdfast why {name}` shows the progress"));
+    Ok(())
+}
+
+pub(super) fn whole_seconds(period: Duration) -> i32 {
+    i32::try_from(period.as_millis().div_ceil(1_000)).unwrap_or(i32::MAX)
+}
+
+/// Fails if the proposal changes before the operator begins it, because the confirmation then does nothing.
+async fn await_start(target: &KubeTarget, name: &str, id: &str) -> Result<(), PluginError> {
+    let began = Instant::now();
+    while began.elapsed() < START_TIMEOUT {
+        let status = target.cluster(Some(name)).await?.status.unwrap_or_default();
+        match status.recovery {
+            Some(recovery) if recovery.id == id && recovery.phase != RecoveryPhase::Proposed => return Ok(()),
+            Some(recovery) if recovery.id == id => tokio::time::sleep(POLL_PERIOD).await,
+            Some(_) | None => {
+                let why = "the proposal has changed, or the cluster has a quorum again; nothing was changed";
+                let what = format!("recover cluster {name}");
+                return Err(PluginError::with_advice(ExitReason::Conflict, &what, why, "repeat the command"));
+            }
+        }
+    }
+    output::warning("the operator has not begun it yet");
     Ok(())
 }
 

@@ -10,7 +10,7 @@
 //! | `overrides` | The user's changes to pods and Jobs, and the labels of all objects. |
 //! | `budget` | The PodDisruptionBudget. |
 //! | `restore` | The Jobs of a restore and of a recovery. |
-//! | `standby` | The additions to a standby's pod, and the Job that retires its primary. |
+//! | `standby` | The additions to the pods of a cluster with `spec.standby`. |
 //!
 //! No object may depend on the operator's version: a release that renders a different pod template restarts
 //! every cluster. The golden files in `tests/golden` show each object.
@@ -33,10 +33,11 @@ use std::collections::BTreeMap;
 
 use holdfast_crds::HoldfastCluster;
 use holdfast_crds::names::LABEL_CLUSTER;
+use k8s_openapi::api::core::v1::ConfigMap;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta, OwnerReference};
 use kube::Resource;
 
-use crate::cluster::desired::Identity;
+use crate::cluster::desired::{Desired, Identity};
 
 pub use budget::{Headcount, budget, budget_for};
 pub(crate) use keys::admin_token;
@@ -47,17 +48,21 @@ pub(crate) use pod::VOLUME_PATH;
 pub(crate) use pod::{KEYS_PATH, container_security, image_reference, pod_security, pull_policy};
 pub use pod::{pod_template, spec_hash};
 pub(crate) use port::is_member_port;
-pub(crate) use restore::recovery_job;
+pub(crate) use restore::recovery_pod;
 pub use restore::restore_job;
 pub(crate) use security::{TLS_PATH, certificate_names, issued_certificate, mode_of, tls_secret};
 pub use service::{client_service, nodes_service, service_monitor};
-pub(crate) use standby::retire_job;
 pub use stateful_set::{first_claim, stateful_set};
 
 /// The name of the container port of the ZooKeeper API.
 pub(crate) const ZOOKEEPER_PORT_NAME: &str = port::ZOOKEEPER.name;
 /// The variable with which a secured member accepts ZooKeeper clients without TLS.
 pub(crate) const ALLOW_PLAINTEXT: &str = "HOLDFAST_ZOOKEEPER_ALLOW_PLAINTEXT";
+/// The annotations that keep Argo CD from deleting an object without an owner, which it can take for one of its own by a label.
+pub(crate) const KEPT_BY_GITOPS: [(&str, &str); 2] = [
+    ("argocd.argoproj.io/compare-options", "IgnoreExtraneous"),
+    ("argocd.argoproj.io/sync-options", "Prune=false,Delete=false"),
+];
 /// The label that names an object's component.
 const LABEL_NAME: &str = "app.kubernetes.io/name";
 
@@ -110,4 +115,11 @@ fn owned(identity: &Identity, name: String) -> ObjectMeta {
         owner_references: Some(vec![owner]),
         ..ObjectMeta::default()
     }
+}
+
+/// Builds a ConfigMap that the cluster owns.
+pub(crate) fn empty_config_map(desired: &Desired, name: &str) -> ConfigMap {
+    let mut metadata = owned(&desired.identity, name.to_owned());
+    set_labels(&mut metadata, &desired.pods.overrides.labels);
+    ConfigMap { metadata, ..ConfigMap::default() }
 }

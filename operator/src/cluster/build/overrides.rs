@@ -37,6 +37,9 @@ const NOT_FOR_JOBS: [&str; 5] = [
 pub struct Overrides {
     /// `spec.labels`.
     pub(crate) labels: BTreeMap<String, String>,
+    /// `spec.podTemplate.labels` and `spec.podTemplate.annotations`.
+    pod_labels: BTreeMap<String, String>,
+    pod_annotations: BTreeMap<String, String>,
     /// Whether the platform assigns the user and group IDs.
     is_user_assigned: bool,
     /// `spec.podTemplate.spec`, if it is valid.
@@ -54,6 +57,8 @@ impl Overrides {
         let platform = cluster.status.as_ref().and_then(|status| status.platform).unwrap_or_default();
         Self {
             labels: spec.labels.clone(),
+            pod_labels: spec.pod_template.labels.clone(),
+            pod_annotations: spec.pod_template.annotations.clone(),
             is_user_assigned: spec.pod_template.assigned_user.unwrap_or(platform.assigns_user),
             pod: spec.pod_template.spec.clone().filter(|pod| validate::pod_errors(pod).is_empty()),
         }
@@ -82,7 +87,16 @@ impl Overrides {
 pub fn customize_job(job: &mut Job, overrides: &Overrides) {
     set_labels(&mut job.metadata, &overrides.labels);
     let Some(template) = job.spec.as_mut().map(|spec| &mut spec.template) else { return };
-    set_labels(template.metadata.get_or_insert_default(), &overrides.labels);
+    let metadata = template.metadata.get_or_insert_default();
+    set_labels(metadata, &overrides.labels);
+    for (own, added) in [
+        (&mut metadata.labels, &overrides.pod_labels),
+        (&mut metadata.annotations, &overrides.pod_annotations),
+    ] {
+        for (key, value) in added {
+            own.get_or_insert_default().entry(key.clone()).or_insert_with(|| value.clone());
+        }
+    }
     let Some(pod) = &mut template.spec else { return };
     let patch = overrides.pod.as_ref().map(|patch| for_job(patch, &json!(pod.containers.first())));
     overrides.customize(pod, patch.as_ref());

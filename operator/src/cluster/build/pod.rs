@@ -31,6 +31,8 @@ pub(crate) const VOLUME_PATH: &str = "/var/lib/holdfast";
 pub(super) const DATA_DIR: &str = "/var/lib/holdfast/data";
 /// Mount path of the keys Secret.
 pub(crate) const KEYS_PATH: &str = "/etc/holdfast/keys";
+/// The variable with the path of the encryption keys.
+pub(super) const KEY_FILE: &str = "HOLDFAST_ENCRYPTION_KEY_FILE";
 /// Name of the volume for the keys Secret.
 const KEYS_VOLUME: &str = "keys";
 /// The image's user, and the group of the files in the volumes.
@@ -52,10 +54,12 @@ pub fn pod_template(identity: &Identity, shape: &PodShape) -> PodTemplateSpec {
     let mut pod = member_pod(identity, shape);
     if let Some(settings) = &shape.security {
         security::secure(&mut pod, identity, settings);
+        if let Some(issuer) = &shape.region_issuer {
+            super::standby::trust(&mut pod, issuer);
+        }
     }
     if let Some(file) = provide_encryption_keys(&mut pod, shape) {
-        let variable =
-            EnvVar { name: "HOLDFAST_ENCRYPTION_KEY_FILE".to_owned(), value: Some(file), value_from: None };
+        let variable = EnvVar { name: KEY_FILE.to_owned(), value: Some(file), value_from: None };
         pod.containers[0].env.get_or_insert_default().push(variable);
     }
     if let Some(standby) = &shape.standby {
@@ -71,7 +75,7 @@ pub fn pod_template(identity: &Identity, shape: &PodShape) -> PodTemplateSpec {
 }
 
 /// Mounts the encryption keys if they are in a Secret. Returns the path of their file, escaped for a command or a variable.
-pub(super) fn provide_encryption_keys(pod: &mut PodSpec, shape: &PodShape) -> Option<String> {
+fn provide_encryption_keys(pod: &mut PodSpec, shape: &PodShape) -> Option<String> {
     let encryption = shape.encryption.as_ref()?;
     let mounted = encryption.secret_ref.as_ref().map(|secret| store::mount_secret(pod, "encryption", secret));
     mounted.or_else(|| encryption.key_file.clone()).map(|file| store::literal(&file))
@@ -146,8 +150,8 @@ fn member_pod(identity: &Identity, shape: &PodShape) -> PodSpec {
     }
 }
 
-/// Builds the pod settings that members and the restore Job share.
-pub(super) fn pod(shape: &PodShape) -> PodSpec {
+/// Builds the settings of a pod that do not depend on its ports and volumes.
+fn pod(shape: &PodShape) -> PodSpec {
     let secrets = shape.image.pull_secrets.iter().map(|name| LocalObjectReference { name: name.clone() });
     let secrets: Vec<LocalObjectReference> = secrets.collect();
     let tolerations = &shape.scheduling.tolerations;
@@ -211,8 +215,8 @@ pub(crate) const fn pull_policy(policy: PullPolicy) -> &'static str {
     }
 }
 
-/// Builds the container settings that members and the restore Job share.
-pub(super) fn container(shape: &PodShape) -> Container {
+/// Builds the same for its container.
+fn container(shape: &PodShape) -> Container {
     Container {
         name: names::CONTAINER.to_owned(),
         image: Some(shape.image.reference.clone()),
@@ -230,7 +234,7 @@ pub(super) fn container(shape: &PodShape) -> Container {
 }
 
 /// The mount of a member's data volume.
-pub(super) fn data_mount() -> VolumeMount {
+fn data_mount() -> VolumeMount {
     VolumeMount { name: DATA_VOLUME.to_owned(), mount_path: VOLUME_PATH.to_owned(), ..VolumeMount::default() }
 }
 

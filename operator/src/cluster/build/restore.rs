@@ -1,20 +1,22 @@
-//! The Jobs that restore a backup as the first member's data, or prepare a member's volume in a recovery.
+//! The pods that run one command on a member's volume: to restore a backup as the first member, or for a recovery.
+//!
+//! They are made from the members' template, so they have the same keys, init containers, labels and Kubernetes nodes.
 
 use holdfast_crds::cluster::{FromBackup, RecoveryStatus};
-use holdfast_crds::names::{self, ANNOTATION_CLAIM_UID, DATA_VOLUME};
+use holdfast_crds::names::{self, ANNOTATION_CLAIM_UID, ANNOTATION_SPEC_HASH, DATA_VOLUME};
 use k8s_openapi::api::batch::v1::{Job, JobSpec};
 use k8s_openapi::api::core::v1::{
-    Container, EmptyDirVolumeSource, EnvVar, PersistentVolumeClaimVolumeSource, PodSpec, PodTemplateSpec,
-    Volume, VolumeMount,
+    EmptyDirVolumeSource, EnvVar, PersistentVolumeClaimVolumeSource, Pod, PodSpec, PodTemplateSpec, Volume,
+    VolumeMount,
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use crate::backup::store;
-use crate::cluster::build::pod::{DATA_DIR, container, data_mount, pod, provide_encryption_keys};
-use crate::cluster::build::{LABEL_NAME, customize_job, labels, owned};
+use crate::cluster::build::pod::{DATA_DIR, KEY_FILE};
+use crate::cluster::build::{LABEL_NAME, owned, pod_template, set_labels};
 use crate::cluster::desired::Desired;
 use crate::cluster::observed::Slot;
-use crate::cluster::plan::recovery::source_slot;
+use crate::cluster::plan::recovery::{quiet_seconds, source_slot};
 
 /// Mount path and name of the backup volume.
 const BACKUP_PATH: &str = "/backup";
@@ -22,74 +24,86 @@ const BACKUP_VOLUME: &str = "backup";
 const TEMPORARY_PATH: &str = "/etc/holdfast/temporary";
 /// Retries of the Job. They help after a Kubernetes node fails, but never with a bad backup.
 const RETRIES: i32 = 3;
+/// The time that sidecars get to end. The command itself can be interrupted at any point.
+const GRACE_SECONDS: i64 = 2;
 
 /// Builds the Job that mounts the first PVC, and restores the backup into it. It is idempotent:
 /// it keeps a data directory that has this backup and whose member never started, and replaces a partial one.
 #[must_use]
 pub fn restore_job(desired: &Desired, backup: &FromBackup) -> Job {
-    let mut job = DataJob::new(desired, Slot(0));
-    let source = add_source(&mut job.pod, backup);
-    job.begin(&["restore", &source]);
-    job.add_backup_options(backup);
-    job.add_encryption(backup.plaintext);
-    job.finish(Some(quiet_period(backup.quiet_seconds.or(backup.is_move.then_some(0)))))
+    let mut task = DataTask::new(desired, Slot(0));
+    let source = add_source(&mut task.pod, backup);
+    task.begin(&["restore", &source]);
+    task.add_backup_options(backup);
+    task.add_encryption(backup.plaintext);
+    // Kubernetes repeats a Job only after all of its containers have ended.
+    task.pod.containers.truncate(1);
+    let mut template = task.finish(backup.quiet_seconds.or(backup.is_move.then_some(0)));
+
+    let mut metadata = owned(&desired.identity, names::restore_job(&desired.identity.name));
+    set_labels(&mut metadata, &desired.pods.overrides.labels);
+    for labeled in [&mut metadata, template.metadata.get_or_insert_default()] {
+        // No Service or disruption budget may select it as a member.
+        labeled.labels.get_or_insert_default().insert(LABEL_NAME.to_owned(), "holdfast-restore".to_owned());
+    }
+    let spec = JobSpec { backoff_limit: Some(RETRIES), template, ..JobSpec::default() };
+    Job { metadata, spec: Some(spec), ..Job::default() }
 }
 
-/// Builds the Job that makes the new cluster of a recovery in the source's PVC, or moves the old data in another one aside.
+/// Builds the pod that makes the new cluster of a recovery in the source's PVC, or moves the old data in another one aside. It has the
+/// name of the member's pod, so the two never run together.
 #[must_use]
-pub(crate) fn recovery_job(desired: &Desired, recovery: &RecoveryStatus, slot: Slot, claim_uid: &str) -> Job {
+pub(crate) fn recovery_pod(desired: &Desired, recovery: &RecoveryStatus, slot: Slot, claim_uid: &str) -> Pod {
     let spec = &desired.recovery;
-    let mut job = DataJob::new(desired, slot);
-    job.begin(&["recover", &format!("--cluster-id={}", store::literal(&recovery.cluster_id))]);
+    let mut task = DataTask::new(desired, slot);
+    task.begin(&["recover", &format!("--cluster-id={}", store::literal(&recovery.cluster_id))]);
     if slot != source_slot(&desired.identity.name, recovery) {
-        job.command.push("--set-aside".to_owned());
+        task.command.push("--set-aside".to_owned());
     } else if let Some(backup) = &recovery.backup {
-        let source = add_source(&mut job.pod, backup);
-        job.command.push(format!("--from-backup={source}"));
+        let source = add_source(&mut task.pod, backup);
+        task.command.push(format!("--from-backup={source}"));
         let identity_secret_ref =
             spec.identity_secret_ref.clone().or_else(|| backup.identity_secret_ref.clone());
-        job.add_backup_options(&FromBackup { identity_secret_ref, ..backup.clone() });
-        job.add_encryption(backup.plaintext);
+        task.add_backup_options(&FromBackup { identity_secret_ref, ..backup.clone() });
+        task.add_encryption(backup.plaintext);
     } else {
-        job.command.extend(recovery.switchover.then(|| "--switchover".to_owned()));
-        job.add_encryption(false);
-        // A forced promotion does not wait for the primary.
-        let is_forced = desired.promotion().is_some() && !recovery.switchover;
-        job.set_variable("HOLDFAST_RECOVER_FORCE", is_forced.then(|| "true".to_owned()));
+        task.add_encryption(false);
     }
-    let of_backup = recovery.backup.as_ref().and_then(|backup| backup.quiet_seconds);
-    let quiet_seconds =
-        desired.promotion().map_or(spec.quiet_seconds.or(of_backup), |promote| promote.quiet_seconds);
-    // A switchover needs no quiet period, but keeps the rest of the primary's.
-    let mut job = job.finish((!recovery.switchover).then(|| quiet_period(quiet_seconds)));
-    job.metadata
-        .annotations
-        .get_or_insert_default()
-        .insert(ANNOTATION_CLAIM_UID.to_owned(), claim_uid.to_owned());
-    job
+    let template = task.finish(quiet_seconds(desired, recovery));
+    let ObjectMeta { labels, mut annotations, .. } = template.metadata.unwrap_or_default();
+    annotations.get_or_insert_default().insert(ANNOTATION_CLAIM_UID.to_owned(), claim_uid.to_owned());
+    let name = names::pod(&desired.identity.name, slot.0);
+    // Its owner keeps the StatefulSet from adopting it.
+    let metadata = ObjectMeta { labels, annotations, ..owned(&desired.identity, name) };
+    Pod { metadata, spec: template.spec, status: None }
 }
 
-/// A Job that runs one command on the data of a stopped member.
-struct DataJob<'a> {
+/// A member's pod with another command.
+struct DataTask<'a> {
     desired: &'a Desired,
     slot: Slot,
+    metadata: ObjectMeta,
     pod: PodSpec,
     command: Vec<String>,
 }
 
-impl<'a> DataJob<'a> {
+impl<'a> DataTask<'a> {
     fn new(desired: &'a Desired, slot: Slot) -> Self {
-        let pod = PodSpec {
-            containers: vec![Container {
-                volume_mounts: Some(vec![data_mount()]),
-                ..container(&desired.pods)
-            }],
-            // Keep a failed pod for its log.
-            restart_policy: Some("Never".to_owned()),
-            volumes: Some(vec![pvc_volume(DATA_VOLUME, names::claim(&desired.identity.name, slot.0))]),
-            ..pod(&desired.pods)
-        };
-        Self { desired, slot, pod, command: vec!["holdfast".to_owned()] }
+        let template = pod_template(&desired.identity, &desired.pods);
+        let mut metadata = template.metadata.unwrap_or_default();
+        metadata.annotations.get_or_insert_default().remove(ANNOTATION_SPEC_HASH);
+        let mut pod = template.spec.unwrap_or_default();
+        // Keep a failed pod for its log.
+        pod.restart_policy = Some("Never".to_owned());
+        pod.termination_grace_period_seconds = Some(GRACE_SECONDS);
+        let claim = names::claim(&desired.identity.name, slot.0);
+        pod.volumes.get_or_insert_default().push(pvc_volume(DATA_VOLUME, claim));
+        // The readiness probe stays, and its failure keeps the pod out of the Service.
+        let container = &mut pod.containers[0];
+        container.args = None;
+        container.liveness_probe = None;
+        container.startup_probe = None;
+        Self { desired, slot, metadata, pod, command: vec!["holdfast".to_owned()] }
     }
 
     fn begin(&mut self, words: &[&str]) {
@@ -108,7 +122,10 @@ impl<'a> DataJob<'a> {
     }
 
     fn add_encryption(&mut self, allows_plaintext: bool) {
-        if let Some(file) = provide_encryption_keys(&mut self.pod, &self.desired.pods) {
+        let mut variables = self.pod.containers[0].env.iter().flatten();
+        if let Some(file) =
+            variables.find(|variable| variable.name == KEY_FILE).and_then(|it| it.value.clone())
+        {
             // Not a variable: an older image would ignore that, and write plaintext.
             self.command.push(format!("--encryption-key-file={file}"));
             add_temporary_volume(&mut self.pod);
@@ -117,44 +134,16 @@ impl<'a> DataJob<'a> {
         }
     }
 
-    /// Passes an option that older images would reject as a flag.
-    fn set_variable(&mut self, name: &str, value: Option<String>) {
-        if value.is_some() {
-            let variable = EnvVar { name: name.to_owned(), value, value_from: None };
-            self.pod.containers[0].env.get_or_insert_default().push(variable);
-        }
+    fn finish(self, quiet_seconds: Option<i32>) -> PodTemplateSpec {
+        let Self { metadata, mut pod, command, .. } = self;
+        let container = &mut pod.containers[0];
+        container.command = Some(command);
+        // Older images would reject it as a flag.
+        let value = Some(quiet_seconds.map_or_else(|| "auto".to_owned(), |seconds| format!("{seconds}s")));
+        let variable = EnvVar { name: "HOLDFAST_QUIET_PERIOD".to_owned(), value, value_from: None };
+        container.env.get_or_insert_default().push(variable);
+        PodTemplateSpec { metadata: Some(metadata), spec: Some(pod) }
     }
-
-    fn finish(mut self, quiet_period: Option<String>) -> Job {
-        self.set_variable("HOLDFAST_ETCD_NAMESPACE", self.desired.pods.etcd_namespace.clone());
-        self.set_variable("HOLDFAST_QUIET_PERIOD", quiet_period);
-        let Self { desired, mut pod, command, .. } = self;
-        pod.containers[0].command = Some(command);
-        job(desired, names::restore_job(&desired.identity.name), pod)
-    }
-}
-
-/// Builds a Job of the cluster.
-pub(super) fn job(desired: &Desired, name: String, pod: PodSpec) -> Job {
-    let mut own_labels = labels(&desired.identity);
-    // No Service or disruption budget may select it as a member.
-    own_labels.insert(LABEL_NAME.to_owned(), "holdfast-restore".to_owned());
-    let template = PodTemplateSpec {
-        metadata: Some(ObjectMeta { labels: Some(own_labels.clone()), ..ObjectMeta::default() }),
-        spec: Some(pod),
-    };
-    let mut job = Job {
-        metadata: ObjectMeta { labels: Some(own_labels), ..owned(&desired.identity, name) },
-        spec: Some(JobSpec { backoff_limit: Some(RETRIES), template, ..JobSpec::default() }),
-        ..Job::default()
-    };
-    customize_job(&mut job, &desired.pods.overrides);
-    job
-}
-
-/// Returns the value of `--quiet-period`.
-fn quiet_period(seconds: Option<i32>) -> String {
-    seconds.map_or_else(|| "auto".to_owned(), |seconds| format!("{seconds}s"))
 }
 
 /// Gives the pod access to the backup, and returns its path or URL.

@@ -7,6 +7,7 @@
 
 mod labels;
 mod monitor;
+mod outage;
 mod readiness;
 mod relabel;
 
@@ -28,6 +29,7 @@ use crate::kubernetes::{ApiCapabilities, CallError, failed, is_forbidden, patch_
 
 pub(crate) use labels::label_pods;
 pub(crate) use monitor::Monitor;
+pub(crate) use outage::Outage;
 pub(crate) use relabel::relabel;
 
 /// Failure to apply a supporting object.
@@ -76,10 +78,14 @@ pub(crate) async fn apply(
     capabilities: &ApiCapabilities,
     desired: &Desired,
     headcount: Option<Headcount>,
+    outage: Option<Outage>,
 ) -> Vec<ChildError> {
     let services: Api<Service> = Api::namespaced(kube.clone(), &desired.identity.namespace);
     let nodes = to_json(&build::nodes_service(desired));
-    let clients = to_json(&build::client_service(desired));
+    let mut clients = to_json(&build::client_service(desired));
+    if let Some(outage) = outage {
+        outage.keep_stale_reads(&mut clients);
+    }
     let (nodes, clients, budget, monitor) = tokio::join!(
         apply_owned(&services, desired, &nodes, "apply the headless Service"),
         apply_owned(&services, desired, &clients, "apply the client Service"),
@@ -228,7 +234,7 @@ mod tests {
         let desired = desired(|spec| spec.monitoring.service_monitor = true);
         let capabilities = ApiCapabilities { budgets: None, service_monitors: None, platform: None };
         let kube = server.client();
-        let errors = Box::pin(apply(&kube, &capabilities, &desired, None)).await;
+        let errors = Box::pin(apply(&kube, &capabilities, &desired, None, None)).await;
         let errors: Vec<String> = errors.iter().map(ToString::to_string).collect();
         let [foreign, missing] = &errors[..] else { panic!("{errors:?}") };
         assert!(

@@ -39,6 +39,14 @@ pub(super) async fn observe(
     Ok(Some(EncryptionProgress::of(view, secret.as_ref(), earlier.unwrap_or_default())))
 }
 
+/// Removes the reports about a `spec.encryption` that was withdrawn before any member used a key.
+pub(super) fn forget(desired: &Desired, status: &mut holdfast_crds::HoldfastClusterStatus) {
+    if desired.pods.encryption.is_none() {
+        status.encryption = None;
+        status.conditions.retain(|condition| condition.type_ != "Encrypted");
+    }
+}
+
 /// A change of the Secret reaches running pods only after a minute, but a new pod at once.
 async fn read_secret(
     kube: &kube::Client,

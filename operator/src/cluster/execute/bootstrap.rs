@@ -114,10 +114,7 @@ pub(super) async fn restore(context: StepContext<'_>) -> Result<StepOutcome, Ste
     create_restore_job(context, &build::restore_job(context.desired, backup)).await
 }
 
-pub(super) async fn create_restore_job(
-    context: StepContext<'_>,
-    job: &Job,
-) -> Result<StepOutcome, StepError> {
+async fn create_restore_job(context: StepContext<'_>, job: &Job) -> Result<StepOutcome, StepError> {
     let created = context.api::<Job>().create(&post_params(), job).await;
     match created.map_err(failed("create the restore Job")) {
         Ok(_) => Ok(StepOutcome::Done),
@@ -135,6 +132,11 @@ pub(super) async fn delete_restore_job(
     context: StepContext<'_>,
     uid: &str,
 ) -> Result<StepOutcome, StepError> {
+    if let Some(task) = &context.observation.observed.restore
+        && let Some(slot) = task.slot
+    {
+        return super::pods::remove(context, slot, uid, task.is_stranded).await;
+    }
     let jobs: Api<Job> = context.api();
     let name = names::restore_job(&context.desired.identity.name);
     delete(&jobs, &name, uid, DeleteParams::background(), "delete the restore Job").await

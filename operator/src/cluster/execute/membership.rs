@@ -38,6 +38,10 @@ pub(super) async fn add(
     else {
         return Err(StepError::Stale("the pod now runs a different member"));
     };
+    if response.is_some_and(|response| response.standby.is_some()) {
+        // It can get another node ID if it has to load the state again, so the next reconcile adds it.
+        return Box::pin(super::switch::prepare_to_join(context, &client(context, slot)?)).await;
+    }
     let request = AddMemberRequest {
         id: node,
         name: itself.name.clone(),

@@ -11,6 +11,7 @@ mod pods;
 mod pvcs;
 mod recovery;
 mod stateful_set;
+mod switch;
 
 #[cfg(test)]
 mod execute_test;
@@ -33,7 +34,10 @@ use crate::kubernetes::{CallError, failed, patch_params, post_params};
 
 pub(crate) use finalizer::{FINALIZER, set_finalizer};
 #[cfg(test)]
-pub(super) use recovery::without_cluster;
+pub(super) use {
+    recovery::without_cluster,
+    switch::{begun, demoted},
+};
 
 /// Everything that a step needs to execute.
 #[derive(Clone, Copy)]

@@ -37,6 +37,18 @@ pub(super) async fn delete(
     }
 }
 
+/// Deletes a pod in a recovery. If it `is_abandoned`, its name is free at once, although no kubelet has confirmed its end.
+pub(super) async fn remove(
+    context: StepContext<'_>,
+    slot: Slot,
+    uid: &str,
+    is_abandoned: bool,
+) -> Result<StepOutcome, StepError> {
+    let name = names::pod(&context.desired.identity.name, slot.0);
+    let how = DeleteParams { grace_period_seconds: is_abandoned.then_some(0), ..DeleteParams::default() };
+    delete_object(&context.api::<Pod>(), &name, uid, how, "delete the pod").await
+}
+
 /// Evicts a pod through the eviction API, which respects the PodDisruptionBudget.
 ///
 /// The body has no `apiVersion`, so the server reads it as the version that it serves, `policy/v1` or an

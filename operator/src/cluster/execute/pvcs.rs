@@ -64,7 +64,7 @@ async fn retain_volume(kube: &kube::Client, pvc: &PersistentVolumeClaim) -> Resu
     let patch = json!({"spec": {"persistentVolumeReclaimPolicy": "Retain"}});
     let patched = volumes.patch(name, &patch_params(), &Patch::Merge(patch)).await;
     patched
-        .map_err(failed("set the PersistentVolume's reclaim policy to Retain (spec.storage.onScaleIn)"))?;
+        .map_err(failed("set the PersistentVolume's reclaim policy to Retain, before deleting its PVC"))?;
     Ok(())
 }
 

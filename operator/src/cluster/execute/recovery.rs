@@ -3,15 +3,16 @@
 use holdfast_crds::HoldfastClusterStatus;
 use holdfast_crds::cluster::{RecoveryPhase, RecoveryStatus};
 use holdfast_crds::names::{self, ANNOTATION_CLUSTER_ID};
-use k8s_openapi::api::core::v1::PersistentVolumeClaim;
+use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::{Api, ResourceExt};
 use serde_json::json;
 
 use crate::cluster::build;
-use crate::cluster::execute::bootstrap::{create_restore_job, delete_restore_job, status};
+use crate::cluster::execute::bootstrap::{delete_restore_job, status};
 use crate::cluster::execute::{
-    StepContext, StepError, StepOutcome, create_if_missing, patch_observed, read, stateful_set, write_status,
+    StepContext, StepError, StepOutcome, create_if_missing, patch_observed, pods, read, stateful_set, switch,
+    write_status,
 };
 use crate::cluster::observed::Slot;
 use crate::cluster::plan::RecoveryStep;
@@ -19,32 +20,45 @@ use crate::kubernetes::{failed, now};
 
 pub(super) async fn run(context: StepContext<'_>, step: &RecoveryStep) -> Result<StepOutcome, StepError> {
     let mut status = status(context);
-    let Some(mut recovery) = status.recovery.take() else {
-        return Err(StepError::Stale("status.recovery no longer exists"));
-    };
-    match step {
-        RecoveryStep::Begin { id } if *id != recovery.id => {
-            return Err(StepError::Stale("the proposed recovery has changed"));
-        }
-        RecoveryStep::Begin { .. } => {
+    let earlier = status.recovery.take().ok_or(StepError::Stale("status.recovery no longer exists"));
+    let recovery = match step {
+        RecoveryStep::Begin { id } => {
+            let mut recovery = earlier?;
+            if *id != recovery.id {
+                return Err(StepError::Stale("the proposed recovery has changed"));
+            }
             recovery.phase = RecoveryPhase::Stopping;
             recovery.started = Some(Time(now()));
+            recovery
         }
-        RecoveryStep::Cancel => return cancel(context, status).await,
-        RecoveryStep::PrepareClaim { slot } => return prepare_claim(context, recovery, *slot).await,
-        RecoveryStep::RecordClaim { claim_uid } => recovery.prepared.push(claim_uid.clone()),
+        RecoveryStep::RecordClaim { claim_uid } => {
+            let mut recovery = earlier?;
+            recovery.prepared.push(claim_uid.clone());
+            recovery
+        }
         RecoveryStep::Finish => {
+            let mut recovery = earlier?;
             remove_cluster_id(context).await?;
             recovery.phase = RecoveryPhase::Starting;
             status = without_cluster(status);
+            recovery
         }
-    }
+        RecoveryStep::Cancel => return cancel(context, status).await,
+        RecoveryStep::PrepareClaim { slot } => return prepare_claim(context, earlier?, *slot).await,
+        RecoveryStep::AbandonPod { slot, pod_uid } => {
+            return pods::remove(context, *slot, pod_uid, true).await;
+        }
+        RecoveryStep::Switch { slot, cluster_id } => {
+            return Box::pin(switch::switch(context, *slot, cluster_id)).await;
+        }
+        RecoveryStep::Demote { cluster_id } => return Box::pin(switch::demote(context, cluster_id)).await,
+    };
     write_status(context.kube, context.cluster, HoldfastClusterStatus { recovery: Some(recovery), ..status })
         .await?;
     Ok(StepOutcome::Done)
 }
 
-/// The status comes first: without its failed Job, the recovery would try again.
+/// The status comes first: without its failed pod, the recovery would try again.
 async fn cancel(context: StepContext<'_>, status: HoldfastClusterStatus) -> Result<StepOutcome, StepError> {
     write_status(context.kube, context.cluster, status).await?;
     match &context.observation.observed.restore {
@@ -70,10 +84,12 @@ async fn prepare_claim(
     }
     let name = names::claim(&context.desired.identity.name, slot.0);
     let uid = pvcs.get(&name).await.map_err(failed("read the PVC"))?.uid().unwrap_or_default();
-    create_restore_job(context, &build::recovery_job(context.desired, &recovery, slot, &uid)).await
+    let pod = build::recovery_pod(context.desired, &recovery, slot, &uid);
+    create_if_missing(&context.api::<Pod>(), &pod, "create the pod that prepares a PVC").await?;
+    Ok(StepOutcome::Done)
 }
 
-async fn remove_cluster_id(context: StepContext<'_>) -> Result<(), StepError> {
+pub(super) async fn remove_cluster_id(context: StepContext<'_>) -> Result<(), StepError> {
     let observed = &context.observation.observed;
     let removal = json!({"metadata": {"annotations": {ANNOTATION_CLUSTER_ID: null}}});
     let pvcs: Api<PersistentVolumeClaim> = context.api();

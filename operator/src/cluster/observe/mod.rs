@@ -15,6 +15,7 @@ mod levels;
 pub(super) mod objects;
 mod obstacles;
 mod responses;
+mod tasks;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -33,9 +34,9 @@ use crate::kubernetes::{CallError, failed};
 use crate::members::{self, Members, STATUS_TIMEOUT, admin_token};
 
 pub(crate) use levels::{ClusterLevels, LevelResponse, with_level};
-pub(crate) use objects::job_state;
 pub(crate) use obstacles::of_job as job_obstacle;
 pub(crate) use responses::{MemberClients, query_status};
+pub(crate) use tasks::job_state;
 
 /// One observation of a cluster, with the means to act on it.
 pub struct Observation {
@@ -110,12 +111,19 @@ pub async fn objects(kube: &kube::Client, cluster: &HoldfastCluster) -> Result<O
         async { secrets.get_opt(&names::keys_secret(&name)).await.map_err(failed("read the keys Secret")) },
         restore_job(kube, cluster, &name, &namespace),
     )?;
-    let mut restore_seen = restore.as_ref().map(objects::job);
-    if let (Some(seen), Some(job)) = (&mut restore_seen, &restore) {
-        seen.obstacle = Box::pin(obstacles::of_job(kube, job, &pods.items)).await;
+    let mut restore_seen = None;
+    if let Some(job) = &restore {
+        restore_seen = Some(Box::pin(tasks::of_job(kube, job, &pods.items)).await);
     }
     let in_slots = |pod: Pod| Some((Slot(names::slot_of_pod(&name, &pod.name_any())?), pod));
-    let pods: BTreeMap<Slot, Pod> = pods.items.into_iter().filter_map(in_slots).collect();
+    let (preparing, pods): (BTreeMap<Slot, Pod>, BTreeMap<Slot, Pod>) = pods
+        .items
+        .into_iter()
+        .filter_map(in_slots)
+        .partition(|(_, pod)| tasks::prepared_claim(pod).is_some());
+    if let Some((slot, pod)) = preparing.first_key_value() {
+        restore_seen = Some(Box::pin(tasks::of_pod(kube, *slot, pod)).await);
+    }
     let in_slots =
         |pvc: PersistentVolumeClaim| Some((Slot(names::slot_of_claim(&name, &pvc.name_any())?), pvc));
     let pvcs: BTreeMap<Slot, PersistentVolumeClaim> = pvcs.items.into_iter().filter_map(in_slots).collect();
@@ -147,7 +155,8 @@ pub async fn objects(kube: &kube::Client, cluster: &HoldfastCluster) -> Result<O
     Ok(Observation { observed, members, pods, set_metadata, pvc_metadata, template_mode, keys, tls })
 }
 
-/// Reads the restore Job of a cluster that is bootstrapped from a backup or recovered. Ignores a foreign Job of that name,
+/// Reads the restore Job of a cluster that is bootstrapped from a backup, or that the operator of 0.3.0 was recovering.
+/// Ignores a foreign Job of that name,
 /// which the operator must not delete.
 async fn restore_job(
     kube: &kube::Client,

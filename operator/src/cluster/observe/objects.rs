@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use holdfast_crds::{HoldfastCluster, names};
 use k8s_openapi::api::apps::v1::StatefulSet;
-use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::{
     ContainerState, ContainerStatus, PersistentVolumeClaim, Pod, PodCondition, Secret,
 };
@@ -15,14 +14,13 @@ use serde::Deserialize;
 
 use crate::cluster::desired::SpecHash;
 use crate::cluster::observed::{
-    JobState, KubeNode, KubeNodeState, ObservedJob, ObservedPod, ObservedPvc, ObservedStatefulSet,
-    Termination, VolumeState,
+    KubeNode, KubeNodeState, ObservedPod, ObservedPvc, ObservedStatefulSet, Termination, VolumeState,
 };
 
 /// The finalizer with which Kubernetes keeps a PVC while a pod uses it.
 const PVC_PROTECTION: &str = "kubernetes.io/pvc-protection";
 
-fn annotation(metadata: &ObjectMeta, name: &str) -> Option<String> {
+pub(super) fn annotation(metadata: &ObjectMeta, name: &str) -> Option<String> {
     metadata.annotations.as_ref()?.get(name).cloned()
 }
 
@@ -139,7 +137,7 @@ struct TerminationMessage {
     message: String,
 }
 
-fn last_termination(container: &ContainerStatus) -> Option<Termination> {
+pub(super) fn last_termination(container: &ContainerStatus) -> Option<Termination> {
     let terminated = |state: Option<&ContainerState>| state.and_then(|state| state.terminated.clone());
     let end = terminated(container.state.as_ref()).or_else(|| terminated(container.last_state.as_ref()))?;
     let text = end.message.unwrap_or_default();
@@ -160,25 +158,6 @@ pub(super) fn has_keys(secret: &Secret) -> bool {
     [names::SECRET_PEER_KEY, names::SECRET_GOSSIP_KEY, names::SECRET_ADMIN_TOKEN].into_iter().all(has)
 }
 
-pub(in crate::cluster) fn job(job: &Job) -> ObservedJob {
-    let claim_uid = annotation(&job.metadata, names::ANNOTATION_CLAIM_UID);
-    ObservedJob { uid: job.uid().unwrap_or_default(), state: job_state(job), obstacle: None, claim_uid }
-}
-
-/// Derives the state of a Job from its conditions.
-pub(crate) fn job_state(job: &Job) -> JobState {
-    let conditions = job.status.as_ref().and_then(|status| status.conditions.as_deref()).unwrap_or_default();
-    let holds = |kind: &str| conditions.iter().find(|one| one.type_ == kind && one.status == "True");
-    if holds("Complete").is_some() {
-        JobState::Succeeded
-    } else if let Some(failed) = holds("Failed") {
-        let why = failed.message.clone().or_else(|| failed.reason.clone());
-        JobState::Failed(why.unwrap_or_else(|| "the Job failed without giving a reason".to_owned()))
-    } else {
-        JobState::Running
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeMap;
@@ -188,8 +167,10 @@ mod tests {
     use k8s_openapi::api::core::v1::Pod;
     use serde_json::{Value, from_value, json};
 
-    use super::{JobState, KubeNodeState, VolumeState, job_state, pod, pvc, stateful_set};
+    use super::{KubeNodeState, VolumeState, pod, pvc, stateful_set};
     use crate::cluster::desired::SpecHash;
+    use crate::cluster::observe::job_state;
+    use crate::cluster::observed::JobState;
     use crate::cluster::observed::Slot;
     use crate::cluster::plan::model::ClusterModel;
     use crate::cluster::plan::{Decision, Step, plan};
@@ -343,7 +324,10 @@ mod tests {
     #[test]
     fn a_jobs_state_follows_its_conditions() {
         let state = |conditions: Value| {
-            job_state(&from_value(json!({"metadata": {}, "status": {"conditions": conditions}})).unwrap())
+            job_state(
+                &from_value(json!({"metadata": {}, "status": {"conditions": conditions}})).unwrap(),
+                &[],
+            )
         };
         assert_eq!(state(json!([])), JobState::Running);
         assert_eq!(state(json!([{"type": "Failed", "status": "False"}])), JobState::Running);

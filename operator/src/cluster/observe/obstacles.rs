@@ -14,7 +14,8 @@ use kube::{Api, ResourceExt};
 use tracing::debug;
 
 use crate::amount::Amount;
-use crate::cluster::observe::objects::{capacity, job_state, requested};
+use crate::cluster::observe::job_state;
+use crate::cluster::observe::objects::{capacity, requested};
 use crate::cluster::observed::{JobState, Obstacle, Slot};
 use crate::kubernetes::describe_error;
 
@@ -36,7 +37,7 @@ pub(super) async fn of_stateful_set(
 
 /// Why a Job has no running pod. `pods` may include those of other owners.
 pub(crate) async fn of_job(kube: &kube::Client, job: &Job, pods: &[Pod]) -> Option<Obstacle> {
-    if job_state(job) != JobState::Running {
+    if job_state(job, pods) != JobState::Running {
         return None;
     }
     let is_own =

@@ -94,7 +94,15 @@ async fn query_health(client: &Client, pod: &str) -> Option<(MemberResponse, Vec
     let health = health.inspect_err(|error| debug!(pod, %error, "member status request failed")).ok()?.value;
     let cluster = health.status.cluster;
     let own = health.problems.into_iter().filter(|problem| problem.id == cluster.node_id).collect();
-    let response = MemberResponse::new(cluster, gossip.ok().map(|gossip| gossip.value));
-    let is_retired = health.operating.is_some_and(|state| state.retired);
-    Some((MemberResponse { last_log: health.last_log, standby: health.standby, is_retired, ..response }, own))
+    let response = MemberResponse {
+        last_log: health.last_log,
+        standby: health.standby,
+        is_retired: health.operating.is_some_and(|state| state.retired),
+        predecessors: health.predecessors,
+        successor: health.successor,
+        has_standbys: health.has_standbys,
+        allows_plaintext: health.zookeeper_plaintext,
+        ..MemberResponse::new(cluster, gossip.ok().map(|gossip| gossip.value))
+    };
+    Some((response, own))
 }

@@ -69,7 +69,7 @@ pub fn intent_state(intent: &Intent, desired: &Desired, observed: &Observed) -> 
         "DeletePod" => of_pod(intent, desired, observed),
         "Release" if desired.is_deleting => IntentState::Pending,
         // Includes the steps of other operator versions.
-        _ => recovery::step::intent_state(intent, observed).unwrap_or(IntentState::Void),
+        _ => recovery::step::intent_state(intent, desired, observed).unwrap_or(IntentState::Void),
     }
 }
 

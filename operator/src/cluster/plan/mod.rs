@@ -7,7 +7,7 @@
 //! |---|---|
 //! | `deletion` | Deleting the cluster, and hibernation. |
 //! | `recovery` | Rebuilding a cluster that has lost its quorum, after a confirmation. |
-//! | `standby` | Running standbys, until one is promoted. |
+//! | `standby` | Running standbys, promoting one, and making a replaced cluster a standby. |
 //! | `stateful_set` | Creating the StatefulSet, and giving every member a pod. |
 //! | `volumes` | Expanding volumes. |
 //! | `rollout` | Rolling updates. |
@@ -232,6 +232,8 @@ pub enum Guard {
     EncryptionKeyMissing,
     /// A guard that should clear by itself has not.
     NoProgress,
+    /// A check before a switch of regions fails.
+    SwitchRefused,
 }
 
 impl Guard {
@@ -269,6 +271,7 @@ impl Guard {
             Self::ApiUnavailable => "ApiUnavailable",
             Self::EncryptionKeyMissing => "EncryptionKeyMissing",
             Self::NoProgress => "NoProgress",
+            Self::SwitchRefused => "SwitchRefused",
         }
     }
 }
@@ -278,13 +281,14 @@ type PlanRule = fn(&Situation<'_>) -> Option<ProposedAction>;
 
 /// The rules, most urgent first. Those that need no leader precede those that do, and those that restore a
 /// member precede those that stop one.
-const RULES: [PlanRule; 37] = [
+const RULES: [PlanRule; 38] = [
     // The cluster is being deleted, or no member may start.
     deletion::delete_cluster,
     stateful_set::await_earlier,
     recovery::recover,
     deletion::hibernate,
     stateful_set::await_keys,
+    standby::demote,
     // These stop no working member, and they fix a broken template or a full disk.
     stateful_set::update_template,
     volumes::grow,

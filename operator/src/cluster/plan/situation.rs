@@ -112,7 +112,7 @@ impl<'a> Situation<'a> {
 
     /// Whether a pod's template differs from the desired one.
     pub(crate) fn is_outdated(&self, pod: &ObservedPod) -> bool {
-        pod.spec_hash.as_ref() != Some(&self.desired.spec_hash)
+        !self.desired.accepts(pod.spec_hash.as_ref())
     }
 
     /// Whether this resource created the PVC, or it holds this cluster's data.

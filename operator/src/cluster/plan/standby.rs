@@ -1,18 +1,20 @@
-//! The rule for standbys, which replaces all rules about members until they are promoted, and the proposal for that promotion.
+//! The rules for a cluster with `spec.standby`. While its pods are standbys, `follow` replaces all rules about members.
+//!
+//! ```text
+//!   standbys ─ Switch ─▶ one is a member ─▶ it is adopted, and the others join ─▶ active ─ Demote ─▶ standbys
+//! ```
+//!
+//! The members keep the rules of succession. The operator only chooses a standby, and calls it.
 
-use holdfast_crds::cluster::{PromoteMode, RecoveryStatus};
+use holdfast_crds::cluster::{PromoteMode, RecoveryPhase};
 use holdfast_crds::names;
 
-use crate::cluster::desired::Desired;
-use crate::cluster::observed::{ObservedPod, Slot};
-use crate::cluster::plan::recovery::proposal::id_of;
+use crate::cluster::observed::{MemberResponse, ObservedPod, Slot};
 use crate::cluster::plan::{
-    Activity, Decision, Guard, PodReason, ProposedAction, Situation, Step, ownership, volumes,
+    Activity, Decision, Guard, PodReason, ProposedAction, RecoveryStep, Situation, Step, ownership, volumes,
 };
-use crate::cluster::standby::{self, Standby};
+use crate::cluster::standby;
 
-/// The lag up to which a standby's report of the retirement counts as current.
-const SWITCHOVER_LAG_MS_MAX: u64 = 3_000;
 /// The time that a forced promotion waits for a pod that is starting, and may have newer data.
 const START_SECONDS: i64 = 60;
 
@@ -21,7 +23,7 @@ pub(super) fn follow(situation: &Situation<'_>) -> Option<ProposedAction> {
     let wanted = u32::try_from(situation.desired.pods.standby.as_ref()?.replicas).unwrap_or(1);
     let action = ownership::reject_leftovers(situation)
         .or_else(|| scale(situation, wanted))
-        .or_else(|| await_promotion(situation))
+        .or_else(|| promote(situation))
         .or_else(|| replace_outdated(situation))
         .or_else(|| await_pods(situation, wanted))
         .or_else(|| delete_surplus_pvc(situation, wanted))
@@ -76,85 +78,85 @@ fn delete_surplus_pvc(situation: &Situation<'_>, wanted: u32) -> Option<Proposed
     ))
 }
 
-/// Whether the resource was created with `promote`, as when it is applied from Git after its promoted data was lost. It would
-/// silently go back to the data of the old primary.
-pub(crate) fn is_promoted_at_creation(desired: &Desired) -> bool {
-    desired.promotion().is_some() && desired.identity.generation <= 1
+/// Makes the members standbys once their cluster has handed over by plan. After a forced switch they can have the only copy of
+/// some writes, and stay as they are.
+pub(super) fn demote(situation: &Situation<'_>) -> Option<ProposedAction> {
+    situation.desired.standby.as_ref()?;
+    let own = situation.observed.status.cluster_id.as_ref()?;
+    let is_replaced = |response: &MemberResponse| match &response.standby {
+        // A pod that still has the flags of a standby follows the successor by itself.
+        Some(_) => response.predecessors.iter().any(|old| old.cluster_id == *own && old.kept_sessions),
+        None => {
+            let has_handed_over = response.successor.as_ref().is_some_and(|it| !it.waiting && !it.forced);
+            has_handed_over && response.cluster.cluster_id.as_ref() == Some(own)
+        }
+    };
+    let step = Step::Recover(RecoveryStep::Demote { cluster_id: own.clone() });
+    situation.observed.responses().any(is_replaced).then(|| ProposedAction::step(Activity::Recovering, step))
 }
 
-/// Reports why the promotion has not begun. A pod that cannot start may be the cause, so its update comes first.
-fn await_promotion(situation: &Situation<'_>) -> Option<ProposedAction> {
-    let (guard, reason) = source(situation)?.err()?;
-    replace_outdated(situation).or(Some(ProposedAction::hold(
-        Activity::Recovering,
-        "promote a standby",
-        guard,
-        reason,
-    )))
+/// Switches to a standby, or reports why not. A pod that cannot start may be the cause, so its update comes first.
+fn promote(situation: &Situation<'_>) -> Option<ProposedAction> {
+    Some(match next_step(situation)? {
+        Ok(step) => ProposedAction::step(Activity::Recovering, Step::Recover(step)),
+        Err((guard, reason)) => replace_outdated(situation).unwrap_or_else(|| {
+            ProposedAction::hold(Activity::Recovering, "promote a standby", guard, reason)
+        }),
+    })
 }
 
-/// Returns the standby to promote now, or the reason to wait. It is `None` without a promotion.
-fn source<'a>(situation: &Situation<'a>) -> Option<Result<Standby<'a>, (Guard, String)>> {
-    let promotion = situation.desired.promotion()?;
+/// Returns the next step of a promotion, or the reason to wait. It is `None` without a promotion.
+fn next_step(situation: &Situation<'_>) -> Option<Result<RecoveryStep, (Guard, String)>> {
+    let Situation { desired, observed, .. } = *situation;
+    let promotion = standby::due_promotion(desired, observed);
     let wait = |reason: String| Some(Err((Guard::CatchingUp, reason)));
-    if is_promoted_at_creation(situation.desired) {
+    // Once a standby has been called, it may have taken over, so no other is.
+    if let Some(begun) = observed.status.recovery.as_ref().filter(|it| it.phase == RecoveryPhase::Starting) {
+        let slot = super::recovery::source_slot(situation.cluster(), begun);
+        let has_data = situation
+            .pvc(slot)
+            .is_some_and(|pvc| !pvc.is_deleting && Some(&pvc.uid) == begun.claim_uid.as_ref());
+        if has_data && situation.response(slot).is_none() {
+            let claim = names::claim(situation.cluster(), slot.0);
+            let pod = situation.describe_slot(slot);
+            return wait(format!(
+                "the standby that was called may have taken over; only if it is lost, delete PVC {claim}. {pod}"
+            ));
+        }
+        let is_wanted = promotion.is_some_and(|it| begun.switchover == (it.mode == PromoteMode::Planned));
+        let again = RecoveryStep::Switch { slot, cluster_id: begun.cluster_id.clone() };
+        return Some(Ok(if has_data && is_wanted { again } else { RecoveryStep::Cancel }));
+    }
+
+    let promotion = promotion?;
+    // Git applies it again after its promoted data was lost, and it would silently go back to the data of the old primary.
+    if desired.identity.generation <= 1 {
         let reason = "spec.standby.promote was set at creation; to promote the primary's present data, change any field of \
-                      the spec, and otherwise create the resource again without it";
+                      the spec, and otherwise remove it";
         return Some(Err((Guard::InvalidSpec, reason.to_owned())));
     }
-    let Some(best) = standby::most_advanced(situation.observed) else {
-        let problems = Vec::from_iter(standby::all(situation.observed).map(|standby| standby.problem()));
+    let Some(best) = standby::most_advanced(observed) else {
+        let problems = Vec::from_iter(standby::all(observed).map(|standby| standby.problem()));
         return wait(
             format!("no responding standby has data. {}", problems.join("; ")).trim_end().to_owned(),
         );
     };
-    if promotion.mode == PromoteMode::Forced {
-        let is_starting = |slot: &Slot| {
-            let is_new =
-                situation.pod(*slot).is_none_or(|pod| !situation.is_older(pod.created, START_SECONDS));
-            is_new && situation.response(*slot).is_none() && situation.pvc(*slot).is_some()
-        };
-        return match (0..situation.replicas()).map(Slot).find(is_starting) {
-            Some(slot) => wait(format!(
-                "{} is starting, and may have newer data",
-                names::pod(situation.cluster(), slot.0)
-            )),
-            None => Some(Ok(best)),
-        };
-    }
-    match (best.follows() && best.progress.lag_ms <= SWITCHOVER_LAG_MS_MAX, best.is_primary_retired) {
-        (true, true) => Some(Ok(best)),
-        (true, false) if promotion.admin_token_secret_ref.is_some() => {
-            wait("the primary is not retired yet; see the condition PrimaryRetired".to_owned())
-        }
-        (true, false) => wait(format!(
-            "the primary is not retired; set spec.standby.promote.adminTokenSecretRef, or run `holdfast cluster retire \
-             --cluster-id {}` on it",
-            best.view.cluster_id.as_deref().unwrap_or_default()
-        )),
-        (false, _) => wait(format!(
-            "{}. If the primary is lost, set spec.standby.promote.mode to Forced",
-            best.problem()
-        )),
-    }
-}
-
-/// Returns the recovery that promotes a standby, once it can begin.
-pub(super) fn propose(situation: &Situation<'_>) -> Option<RecoveryStatus> {
-    let Standby { slot, view, progress, .. } =
-        source(situation)?.ok().filter(|_| !situation.desired.is_hibernating)?;
-    let mut recovery = RecoveryStatus::default();
-    recovery.cluster_id = view.cluster_id.clone()?;
-    recovery.member = Some(view.name.clone());
-    recovery.claim_uid = Some(situation.pvc(slot)?.uid.clone());
-    recovery.switchover = situation.desired.promotion()?.mode == PromoteMode::Planned;
-    recovery.id = id_of(&format!("{:?} {}", recovery.claim_uid, recovery.switchover));
-    let loss = match &progress.complete_as_of {
-        _ if recovery.switchover => "Nothing is lost, and sessions and locks are kept".to_owned(),
-        Some(time) => format!("Writes that were acknowledged after {time} may be lost. All sessions end"),
-        None => "It had never caught up, so later writes are lost. All sessions end".to_owned(),
+    let is_starting = |slot: &Slot| {
+        let is_new = situation.pod(*slot).is_none_or(|pod| !situation.is_older(pod.created, START_SECONDS));
+        is_new && situation.response(*slot).is_none() && situation.pvc(*slot).is_some()
     };
-    recovery.message =
-        format!("Promotes {}, which has revision {} or a later one. {loss}", view.name, view.revision);
-    Some(recovery)
+    let starting = (0..situation.replicas()).map(Slot).find(is_starting);
+    if let Some(slot) = starting.filter(|_| promotion.mode == PromoteMode::Forced) {
+        return wait(format!(
+            "{} is starting, and may have newer data",
+            names::pod(situation.cluster(), slot.0)
+        ));
+    }
+    // The change may be what a check needs, and a restart right after the switch would stop the only member.
+    if situation.pod(best.slot).is_some_and(|pod| situation.is_outdated(pod))
+        && replace_outdated(situation).is_some()
+    {
+        return wait("the standbys are being updated".to_owned());
+    }
+    Some(Ok(RecoveryStep::Switch { slot: best.slot, cluster_id: best.view.cluster_id.clone()? }))
 }

@@ -59,7 +59,11 @@ pub(super) fn await_keys(situation: &Situation<'_>) -> Option<ProposedAction> {
 pub(super) fn update_template(situation: &Situation<'_>) -> Option<ProposedAction> {
     let set = situation.observed.stateful_set.as_ref()?;
     let spec_hash = &situation.desired.spec_hash;
-    if set.spec_hash.as_ref() == Some(spec_hash) {
+    // A standby that has yet to join its promoted sibling can restart only as a standby.
+    let has_standby_data = situation.pvcs().any(|(_, pvc)| pvc.cluster_id.is_none());
+    if set.spec_hash.as_ref() == Some(spec_hash)
+        || (has_standby_data && situation.desired.accepts(set.spec_hash.as_ref()))
+    {
         return None;
     }
     let step = Step::UpdateTemplate { stateful_set_uid: set.uid.clone(), spec_hash: spec_hash.clone() };

@@ -189,7 +189,12 @@ impl Step {
             Self::Grant | Self::BindGrant { .. } | Self::Latch { .. } | Self::Release | Self::Recover(_) => {
                 format!("cluster {cluster}")
             }
-            Self::Restore | Self::DeleteRestoreJob { .. } => format!("job {}", names::restore_job(cluster)),
+            Self::Restore | Self::DeleteRestoreJob { .. } => {
+                match observed.restore.as_ref().and_then(|job| job.slot) {
+                    Some(slot) => format!("pod {}", names::pod(cluster, slot.0)),
+                    None => format!("job {}", names::restore_job(cluster)),
+                }
+            }
             Self::CreateStatefulSet { .. }
             | Self::SetReplicas { .. }
             | Self::UpdateTemplate { .. }

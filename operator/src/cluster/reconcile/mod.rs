@@ -20,7 +20,7 @@ use kube::{Api, Resource, ResourceExt};
 use tracing::{debug, info, warn};
 
 use crate::cluster::build::Headcount;
-use crate::cluster::children::ChildError;
+use crate::cluster::children::{ChildError, Outage};
 use crate::cluster::conditions::needs_user_action;
 use crate::cluster::context::ClusterContext;
 use crate::cluster::desired::{Desired, Identity};
@@ -30,7 +30,7 @@ use crate::cluster::execute::{self, FINALIZER, StepContext, StepError, StepOutco
 use crate::cluster::last_valid::{self, InEffect};
 use crate::cluster::observe::{self, ClusterLevels, Observation};
 use crate::cluster::observed::{Observed, Slot};
-use crate::cluster::plan::{Blocked, Decision, Guard, Hold, Plan, Step, invariants, plan};
+use crate::cluster::plan::{Blocked, Decision, Guard, Hold, Plan, Situation, Step, invariants, plan};
 use crate::cluster::security::{self, SecurityOutcome};
 use crate::cluster::status::{self, StatusChange};
 use crate::cluster::validate::inherited_image;
@@ -167,9 +167,7 @@ impl<'a> ClusterReconciler<'a> {
             self.report_other_owner(&owner).await;
             return Ok(REQUEUE_UNMANAGED);
         }
-        if self.desired.is_standby() && standby::has_member_data(&observation.observed) {
-            self.desired.end_standby();
-        }
+        standby::settle_role(&mut self.desired, &mut observation.observed);
         self.context.monitor.update(&self.desired, &observation);
         if !self.desired.is_deleting {
             Box::pin(last_valid::record(&self.context.kube, &mut self.cluster)).await?;
@@ -184,31 +182,54 @@ impl<'a> ClusterReconciler<'a> {
             &levels,
             self.now,
         );
-        let security = Box::pin(security).await;
+        let mut security = Box::pin(security).await;
         let encryption =
             Box::pin(encryption::observe(&self.context.kube, &self.desired, &observation)).await?;
-        if let Some(encryption) = &encryption {
-            encryption.record(&mut observation.observed.status, self.desired.identity.generation, self.now);
+        match &encryption {
+            Some(encryption) => encryption.record(
+                &mut observation.observed.status,
+                self.desired.identity.generation,
+                self.now,
+            ),
+            None => encryption::forget(&self.desired, &mut observation.observed.status),
         }
-        standby::record(&self.desired, &mut observation.observed, self.now);
-        let retiring =
-            standby::retire_primary(&self.context.kube, &self.desired, &mut observation.observed, self.now);
-        if let Err(error) = Box::pin(retiring).await {
-            self.report_child_error(error.into()).await;
-        }
+        Box::pin(self.observe_regions(&mut observation)).await;
         status::settle(&self.desired, &mut observation.observed, self.now);
         if !self.desired.is_deleting {
             Box::pin(self.apply_children(&mut observation)).await;
         }
         self.stalls.extend(stalls::pod(&self.desired, &observation.observed, self.now));
-        let plan = self.with_security(plan(&self.desired, &observation.observed, self.now), security);
+        let plan = plan(&self.desired, &observation.observed, self.now);
+        if plan.decision == Decision::Step(Step::Grant) && security.no_bootstrap.is_none() {
+            security.no_bootstrap =
+                Box::pin(standby::marker::check(&self.context.kube, &self.desired)).await?;
+        }
+        let plan = self.with_security(plan, security);
         Box::pin(self.apply_settings(&observation, &levels, &plan)).await;
         let plan = self.with_apis(plan, &observation.observed, &levels);
         let plan = self.with_encryption(plan, &observation.observed, encryption.as_ref());
         Box::pin(self.write_status(&observation.observed, &levels, &plan)).await?;
         match plan.decision {
             Decision::Step(step) => Box::pin(self.execute_step(&step)).await,
-            Decision::Hold(_) | Decision::Done => Ok(plan.look_again),
+            Decision::Hold(_) | Decision::Done => {
+                // If that step is planned again, its old rejection may no longer hold.
+                self.context.memories.with(&self.reference, |memory| memory.rejected = None);
+                Ok(plan.look_again)
+            }
+        }
+    }
+
+    /// Records what concerns the other region, in the status and in the ConfigMap that outlives it.
+    async fn observe_regions(&mut self, observation: &mut Observation) {
+        let ClusterContext { kube, memories, .. } = self.context;
+        standby::record(&self.desired, &mut observation.observed, self.now);
+        let last = memories.with(&self.reference, |memory| memory.rehearsal.take());
+        let rehearsal = Box::pin(standby::rehearse(&self.desired, observation, last, self.now)).await;
+        memories.with(&self.reference, |memory| memory.rehearsal = rehearsal);
+        let retired = Box::pin(standby::retire_primary(kube, &self.desired, observation, self.now)).await;
+        let marked = Box::pin(standby::marker::write(kube, &self.desired, &observation.observed)).await;
+        for error in [retired, marked].into_iter().filter_map(Result::err) {
+            self.report_child_error(error.into()).await;
         }
     }
 
@@ -328,7 +349,9 @@ impl<'a> ClusterReconciler<'a> {
         match capabilities.get(kube).await {
             Ok(capabilities) => {
                 let headcount = Headcount::of(&self.desired, &observation.observed);
-                let applied = Box::pin(children::apply(kube, &capabilities, &self.desired, headcount));
+                let outage = Outage::of(&Situation::new(&self.desired, &observation.observed, self.now));
+                let applied =
+                    Box::pin(children::apply(kube, &capabilities, &self.desired, headcount, outage));
                 errors.extend(applied.await);
             }
             Err(error) => errors.push(error.into()),
@@ -462,7 +485,12 @@ impl<'a> ClusterReconciler<'a> {
             return Ok(REQUEUE_NOW);
         };
         let fresh = HoldfastCluster { spec: self.cluster.spec.clone(), ..fresh };
-        let observation = Box::pin(observe::all(&self.context.kube, &fresh)).await?;
+        let mut observation = Box::pin(observe::all(&self.context.kube, &fresh)).await?;
+        let mut desired = self.desired.clone();
+        standby::settle_role(&mut desired, &mut observation.observed);
+        if desired != self.desired {
+            return Ok(REQUEUE_NOW);
+        }
         if let Err(broken) = invariants::check(step, &self.desired, &observation.observed, self.now) {
             debug!(cluster = identity.name, step = step.name(), %broken, "step skipped as unsafe or stale");
             self.context.metrics.record_step(step.name(), ReconcileResult::Stale);

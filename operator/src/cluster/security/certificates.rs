@@ -195,14 +195,39 @@ impl Certificates<'_> {
         let overlap = SignedDuration::from_hours(spec.tls.ca_overlap_hours.into());
         let next = ClientCa::maintain(found.as_ref().and_then(ClientCa::read), members, overlap, self.now)
             .map_err(|error| unavailable(format!("create the CA for clients: {error}")))?;
+        // The certificates outlast a deletion of the Secret in this ConfigMap.
+        let maps: Api<ConfigMap> = Api::namespaced(self.kube.clone(), &self.desired.identity.namespace);
+        let copy = maps
+            .get_opt(&name)
+            .await
+            .map_err(failed("read the copy of the client CA"))
+            .map_err(not_applied)?;
+        let is_own = |map: &ConfigMap| {
+            map.owner_references().iter().any(|owner| owner.uid == self.desired.identity.uid)
+        };
+        let copied = copy
+            .as_ref()
+            .filter(|map| is_own(map))
+            .and_then(|map| map.data.as_ref()?.get(SECRET_CA).cloned());
+        let next = if found.is_none() { next.replacing(copied.clone().unwrap_or_default()) } else { next };
+        let certificates = next.certificates();
         let entries = next.entries(&foreign);
         let entries: Vec<_> = entries.iter().map(|(key, text)| (*key, text.as_str())).collect();
         let annotations = found.as_ref().map(|found| found.annotations().clone()).unwrap_or_default();
-        let secret = build::tls_secret(&self.desired.identity, name, &entries, annotations);
+        let secret = build::tls_secret(&self.desired.identity, name.clone(), &entries, annotations);
         if found.as_ref().is_none_or(|found| found.data != secret.data) {
             self.put(found.as_ref(), secret).await?;
         }
-        Ok(())
+        if copied.as_ref() == Some(&certificates) || copy.as_ref().is_some_and(|map| !is_own(map)) {
+            return Ok(());
+        }
+        let mut wanted = copy.unwrap_or_else(|| build::empty_config_map(self.desired, &name));
+        wanted.data = Some([(SECRET_CA.to_owned(), certificates)].into());
+        let written = match wanted.resource_version() {
+            Some(_) => maps.replace(&name, &post_params(), &wanted).await,
+            None => maps.create(&post_params(), &wanted).await,
+        };
+        written.map(drop).map_err(failed("write the copy of the client CA")).map_err(not_applied)
     }
 
     /// Reads the certificates of `spec.security.clientCA`.

@@ -21,6 +21,7 @@ const NEXT: [&str; 2] = ["next.crt", "next.key"];
 const RETIRED: &str = "retired.crt";
 const SINCE: &str = "since";
 const MEMBER_CAS: &str = "member-cas";
+const UNTRUSTED: &str = "untrusted";
 
 /// The content of its Secret.
 #[derive(Debug, Clone, PartialEq)]
@@ -33,6 +34,8 @@ pub(crate) struct ClientCa {
     since: Timestamp,
     /// The fingerprints of the members' CAs when the newest of these CAs was created.
     member_cas: String,
+    /// Whether it replaces a deleted CA, and the members may not have loaded it yet. It issues nothing until then.
+    pub(crate) is_untrusted: bool,
 }
 
 impl ClientCa {
@@ -49,19 +52,25 @@ impl ClientCa {
             // Damage to these must not cost the issuer.
             since: entry(SINCE).and_then(|since| since.trim().parse().ok()).unwrap_or_default(),
             member_cas: entry(MEMBER_CAS).unwrap_or_default().trim().to_owned(),
+            is_untrusted: entry(UNTRUSTED).is_some(),
         })
+    }
+
+    /// Returns the certificates of all its CAs.
+    pub(super) fn certificates(&self) -> String {
+        let next = self.next.as_ref().map_or("", |next| &next.certificate);
+        [&self.issuer.certificate, next, &self.retired].concat()
+    }
+
+    /// Makes a new CA trust the certificates of a deleted one for the overlap.
+    pub(super) fn replacing(self, deleted: String) -> Self {
+        Self { is_untrusted: !deleted.is_empty(), retired: deleted, ..self }
     }
 
     /// Returns the entries of its Secret. The bundle includes the `foreign` CAs.
     pub(super) fn entries(self, foreign: &str) -> Vec<(&'static str, String)> {
-        let Self { issuer, next, retired, since, member_cas } = self;
-        let bundle = [
-            issuer.certificate.as_str(),
-            next.as_ref().map_or("", |next| &next.certificate),
-            &retired,
-            foreign,
-        ]
-        .concat();
+        let bundle = self.certificates() + foreign;
+        let Self { issuer, next, retired, since, member_cas, is_untrusted } = self;
         let mut entries = vec![
             (SECRET_CA, bundle),
             (SECRET_CERTIFICATE, issuer.certificate),
@@ -71,6 +80,7 @@ impl ClientCa {
         ];
         entries.extend(next.into_iter().flat_map(|next| NEXT.into_iter().zip([next.certificate, next.key])));
         entries.extend((!retired.is_empty()).then_some((RETIRED, retired)));
+        entries.extend(is_untrusted.then(|| (UNTRUSTED, "true".to_owned())));
         entries
     }
 
@@ -93,6 +103,7 @@ impl ClientCa {
                 retired: String::new(),
                 since: now,
                 member_cas,
+                is_untrusted: false,
             });
         };
         let newest = pki::inspect(&own.next.as_ref().unwrap_or(&own.issuer).certificate)?;
@@ -101,7 +112,10 @@ impl ClientCa {
             return Ok(Self { next: Some(create()?), since: now, member_cas, ..own });
         }
         let waited = now.duration_since(own.since);
-        if let Some(next) = own.next.take_if(|_| waited >= OVERLAP_MIN) {
+        if own.is_untrusted && waited >= OVERLAP_MIN {
+            own.is_untrusted = false;
+            own.since = now;
+        } else if let Some(next) = own.next.take_if(|_| waited >= OVERLAP_MIN) {
             own.retired += &std::mem::replace(&mut own.issuer, next).certificate;
             own.since = now;
         } else if overlap.max(OVERLAP_MIN) <= waited {
@@ -151,6 +165,27 @@ mod tests {
                 (issuers.len(), bundle.matches("BEGIN").count()),
                 (issuer, trusted),
                 "minute {minutes}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_deleted_ca_stays_trusted_for_the_overlap_after_its_successor_issues() {
+        let members = authority(None, START).set;
+        let step = |state, minutes| {
+            let now = START + SignedDuration::from_mins(minutes);
+            ClientCa::maintain(state, &members, SignedDuration::from_hours(1), now).unwrap()
+        };
+        let deleted = step(None, 0).certificates();
+        let mut state = step(None, 0).replacing(deleted.clone());
+        for (minutes, issues, is_trusted) in
+            [(1, false, true), (2, true, true), (61, true, true), (62, true, false)]
+        {
+            state = step(Some(state), minutes);
+            assert_eq!(
+                (!state.is_untrusted, state.certificates().contains(&deleted)),
+                (issues, is_trusted),
+                "{minutes}"
             );
         }
     }

@@ -4,10 +4,10 @@ use holdfast_api::access::AccessStatus;
 use holdfast_crds::cluster::{SecurityMode, SecurityStatus};
 use holdfast_runtime::pki::CertificateInfo;
 use jiff::{SignedDuration, Timestamp};
-use k8s_openapi::api::core::v1::Pod;
 
 use crate::cluster::build::ALLOW_PLAINTEXT;
 use crate::cluster::desired::Desired;
+use crate::cluster::observe::Observation;
 use crate::condition::{ConditionStatus, ConditionValue};
 
 /// A certificate is reported as expiring for this long, or for the last quarter of a shorter life.
@@ -72,15 +72,18 @@ pub(super) fn secured(
 }
 
 /// Reports a ZooKeeper port without TLS, unless `secured` has a more urgent cause.
-pub(super) fn with_plaintext<'a>(
+pub(super) fn with_plaintext(
     secured: ConditionValue,
     desired: &Desired,
-    pods: impl Iterator<Item = &'a Pod>,
+    observation: &Observation,
 ) -> ConditionValue {
-    let containers = pods.filter_map(|pod| pod.spec.as_ref()).flat_map(|pod| &pod.containers);
+    // A member of 0.3.0 does not report it.
+    let containers =
+        observation.pods.values().filter_map(|pod| pod.spec.as_ref()).flat_map(|pod| &pod.containers);
     let mut variables = containers.flat_map(|container| container.env.iter().flatten());
-    let is_allowed =
-        desired.pods.allows_plaintext || variables.any(|variable| variable.name == ALLOW_PLAINTEXT);
+    let is_allowed = desired.pods.allows_plaintext
+        || variables.any(|variable| variable.name == ALLOW_PLAINTEXT)
+        || observation.observed.responses().any(|response| response.allows_plaintext);
     if !is_allowed || secured.status != ConditionStatus::True {
         return secured;
     }

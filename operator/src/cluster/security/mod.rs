@@ -102,7 +102,7 @@ pub(crate) async fn reconcile(
     let SecurityPass { modes, reports, blocked, .. } = pass;
     let certificate = state.as_ref().map(|state| &state.set.certificate);
     let secured = condition::secured(&status, &modes, &reports, certificate, now);
-    let secured = condition::with_plaintext(secured, desired, observation.pods.values());
+    let secured = condition::with_plaintext(secured, desired, observation);
     desired.set_mode(status.mode);
     let next = &mut observation.observed.status;
     // Otherwise the condition reports the missing keys.

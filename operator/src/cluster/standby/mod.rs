@@ -1,20 +1,24 @@
-//! A cluster with `spec.standby`: its status, and the Job that retires its primary.
+//! A cluster with `spec.standby`: its role, its status, and the calls to its standbys.
 //!
-//! The standbys run in the members' StatefulSet, so they have the same certificates, keys, volumes and Service. A promotion is a
-//! recovery from the most advanced of them, which `spec.standby.promote` confirms.
+//! The standbys run in the members' StatefulSet, so they have the same certificates, keys, volumes and Service, and become members
+//! in their pods.
 
+pub(super) mod call;
+pub(super) mod marker;
+mod readiness;
 mod retirement;
 
 use holdfast_api::cluster::{ClusterView, Phase};
 use holdfast_api::operating::StandbyView;
 use holdfast_crds::HoldfastClusterStatus;
-use holdfast_crds::cluster::{RecoveryPhase, StandbyStatus};
+use holdfast_crds::cluster::{PromoteSpec, RecoveryPhase};
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
-pub(super) use self::retirement::retire_primary;
+pub(super) use self::readiness::{Rehearsal, rehearse};
+pub(super) use self::retirement::{PRIMARY_RETIRED, retire_primary};
 use crate::cluster::desired::Desired;
-use crate::cluster::observed::{Observed, Slot};
+use crate::cluster::observed::{MemberResponse, Observed, Slot};
 use crate::condition::{ConditionStatus, ConditionValue, set_condition};
 
 /// The lag up to which a standby counts as following. That of an idle primary's is up to a second.
@@ -66,13 +70,67 @@ pub(crate) fn most_advanced(observed: &Observed) -> Option<Standby<'_>> {
     })
 }
 
-/// Whether the status records that a cluster was made from the standbys.
-pub(crate) fn is_promoted(status: &HoldfastClusterStatus) -> bool {
-    let phase = status.recovery.as_ref().map(|recovery| recovery.phase);
-    status.cluster_id.is_some() || matches!(phase, Some(RecoveryPhase::Starting | RecoveryPhase::Completed))
+/// Returns `spec.standby.promote`, if it is for the cluster that the standbys follow and has not been carried out.
+pub(crate) fn due_promotion<'a>(desired: &'a Desired, observed: &Observed) -> Option<&'a PromoteSpec> {
+    let promotion = desired.promotion()?;
+    let status = observed.status.standby.as_ref();
+    let responding = most_advanced(observed).and_then(|standby| standby.view.cluster_id.as_ref());
+    let primary = responding.or(status.map(|status| &status.primary_cluster_id));
+    let is_for_primary = match &promotion.cluster_id {
+        Some(cluster_id) => Some(cluster_id) == primary,
+        None => status.is_none_or(|status| status.former_cluster_id.is_none()),
+    };
+    let done =
+        observed.status.recovery.as_ref().filter(|recovery| recovery.phase == RecoveryPhase::Completed);
+    (is_for_primary && done.is_none_or(|done| Some(&done.cluster_id) != primary)).then_some(promotion)
 }
 
-/// Whether the data shows that, in case the status was lost.
+/// Whether the status records that the pods are members, or that a recovery has prepared their volumes for that.
+pub(crate) fn is_promoted(status: &HoldfastClusterStatus) -> bool {
+    let starting = status.recovery.as_ref().filter(|recovery| recovery.phase == RecoveryPhase::Starting);
+    status.cluster_id.is_some() || starting.is_some_and(|recovery| !recovery.prepared.is_empty())
+}
+
+/// Decides from the data whether the pods are standbys, and presents those that have yet to change their role as the plan needs them.
+pub(crate) fn settle_role(desired: &mut Desired, observed: &mut Observed) {
+    if desired.standby.is_none() {
+        return;
+    }
+    // A member of the cluster that has handed over is only a pod that must be restarted.
+    let former = observed.status.standby.as_ref().and_then(|status| status.former_cluster_id.as_ref());
+    let is_former = |it: &mut MemberResponse| {
+        it.standby.is_none() && former.is_some() && it.cluster.cluster_id.as_ref() == former
+    };
+    observed.slots.values_mut().for_each(|seen| drop(seen.answer.take_if(is_former)));
+    if desired.is_standby() && has_member_data(observed) {
+        desired.end_standby();
+    }
+    if !desired.is_standby() {
+        present_as_waiting(observed);
+    }
+}
+
+/// The other standbys of a promoted one join it like empty nodes, although they have data.
+fn present_as_waiting(observed: &mut Observed) {
+    let leader = observed.led().cloned();
+    for response in observed.slots.values_mut().filter_map(|seen| seen.answer.as_mut()) {
+        let view = &mut response.cluster;
+        let knows = |by: &ClusterView| {
+            by.members.iter().any(|it| it.id == view.node_id) || by.removed.contains(&view.node_id)
+        };
+        let is_prepared = leader
+            .as_ref()
+            .is_some_and(|leader| leader.cluster_id == view.cluster_id && !knows(leader) && !knows(view));
+        if response.standby.is_some() || (is_prepared && view.phase != Phase::Removed) {
+            view.phase = Phase::Waiting;
+            view.cluster_id = None;
+            view.leader = None;
+            view.members.clear();
+        }
+    }
+}
+
+/// Whether the data shows that the pods are members: just after a switch, or if the status was lost.
 pub(crate) fn has_member_data(observed: &Observed) -> bool {
     let is_annotated = observed.stateful_set.as_ref().is_some_and(|set| set.cluster_id.is_some());
     is_annotated
@@ -92,7 +150,7 @@ pub(super) fn record(desired: &Desired, observed: &mut Observed, now: Timestamp)
     }
     let following = following(desired, observed);
     let progress = most_advanced(observed).map(|Standby { view, progress, .. }| {
-        let mut status = StandbyStatus::default();
+        let mut status = observed.status.standby.clone().unwrap_or_default();
         status.primary_cluster_id = view.cluster_id.clone().unwrap_or_default();
         status.revision = i64::try_from(view.revision).unwrap_or(i64::MAX);
         let time = progress.complete_as_of.as_ref().and_then(|time| time.parse::<Timestamp>().ok());
@@ -112,7 +170,7 @@ fn following(desired: &Desired, observed: &Observed) -> ConditionValue {
         message,
     };
     if !desired.is_standby() {
-        return not("Promoted", "the standbys were promoted to this cluster".to_owned());
+        return not("Promoted", "the pods are the members of a cluster, and not standbys".to_owned());
     }
     let problems =
         Vec::from_iter(all(observed).filter(|standby| !standby.follows()).map(|standby| standby.problem()));

@@ -1,98 +1,115 @@
-//! The Job that retires the primary, and the condition `PrimaryRetired`.
-//!
-//! It is no step of the plan: after a forced promotion, it waits for the old primary for as long as that takes.
+//! The condition `PrimaryRetired`. The members retire their old primary, and the operator reports what they know.
 
-use holdfast_crds::cluster::PromoteMode;
+use futures_util::future::join_all;
+use holdfast_api::succession::PredecessorView;
 use holdfast_crds::names;
 use jiff::Timestamp;
 use k8s_openapi::api::batch::v1::Job;
 use kube::api::DeleteParams;
 use kube::{Api, ResourceExt};
+use tracing::debug;
 
-use super::{all, most_advanced};
-use crate::cluster::build;
+use super::{all, call};
 use crate::cluster::desired::Desired;
-use crate::cluster::observe::objects;
-use crate::cluster::observed::{JobState, Observed};
-use crate::cluster::plan::standby::is_promoted_at_creation;
+use crate::cluster::observe::{Observation, job_state};
+use crate::cluster::observed::{JobState, MemberResponse};
 use crate::condition::{ConditionStatus, ConditionValue, reason_of, set_condition};
-use crate::kubernetes::{CallError, failed, post_params};
+use crate::kubernetes::{CallError, failed};
 
-const CONDITION: &str = "PrimaryRetired";
+pub(in crate::cluster) const PRIMARY_RETIRED: &str = "PrimaryRetired";
 
-/// Creates or deletes the Job as the spec requires, and sets the condition.
+/// Sets the condition. While it is false after a switch, the members get the admin token of the spec.
 pub(in crate::cluster) async fn retire_primary(
     kube: &kube::Client,
     desired: &Desired,
-    observed: &mut Observed,
+    observation: &mut Observation,
     now: Timestamp,
 ) -> Result<(), CallError> {
-    let Some(spec) = &desired.standby else { return Ok(()) };
-    let jobs: Api<Job> = Api::namespaced(kube.clone(), &desired.identity.namespace);
-    let name = names::retire_job(&desired.identity.name);
-    let token = spec.promote.as_ref().and_then(|promote| promote.admin_token_secret_ref.as_ref());
-    let is_own = |job: &Job| job.owner_references().iter().any(|owner| owner.uid == desired.identity.uid);
-    let found = match &spec.promote {
-        Some(_) => {
-            jobs.get_opt(&name).await.map_err(failed("read the Job that retires the primary"))?.filter(is_own)
-        }
-        None => None,
-    };
-    let state = found.as_ref().map(|job| objects::job(job).state);
-    let value = condition(observed, &name, state.as_ref());
-    let is_retired = value.status == ConditionStatus::True;
-    set_condition(&mut observed.status.conditions, CONDITION, value, Some(desired.identity.generation), now);
-    if desired.is_paused || desired.is_deleting {
+    let observed = &observation.observed;
+    // A cluster that was never a standby has no primary.
+    if desired.standby.is_none() || (!desired.is_standby() && observed.status.standby.is_none()) {
         return Ok(());
     }
+    let was_retired = reason_of(&observed.status.conditions, PRIMARY_RETIRED) == Some("Retired");
+    let replaced = observed.responses().filter_map(predecessor).max_by_key(|old| old.retired);
+    let (reason, message) = match replaced {
+        _ if desired.is_standby() => {
+            // A standby that follows also sees the end of a retirement.
+            let seen = all(observed).filter(super::Standby::follows).map(|it| it.is_primary_retired).max();
+            if seen.unwrap_or(was_retired) { RETIRED } else { NOT_RETIRED }
+        }
+        _ if was_retired => RETIRED,
+        Some(old) if old.retired => RETIRED,
+        Some(old) => {
+            Box::pin(lend_token(kube, desired, observation, &old.cluster_id)).await?;
+            RETIRING
+        }
+        None => Box::pin(of_released_job(kube, desired)).await?,
+    };
+    let status = if reason == RETIRED.0 { ConditionStatus::True } else { ConditionStatus::False };
+    let value = ConditionValue { status, reason: reason.into(), message: message.to_owned() };
+    let conditions = &mut observation.observed.status.conditions;
+    set_condition(conditions, PRIMARY_RETIRED, value, Some(desired.identity.generation), now);
+    Ok(())
+}
 
-    match (token, found, &observed.status.standby) {
-        (None, Some(_), _) => {
-            let deleted = jobs.delete(&name, &DeleteParams::background()).await;
-            deleted.map(drop).map_err(failed("delete the Job that retires the primary"))
+/// A reason and its message.
+type Finding = (&'static str, &'static str);
+
+const RETIRED: Finding = ("Retired", "the primary is retired");
+const NOT_RETIRED: Finding = ("NotRetired", "the primary may still grant locks and accept writes");
+const RETIRING: Finding = (
+    "Retiring",
+    "the primary is retired as soon as it responds, if the standbys had its role admin or adminTokenSecretRef is set",
+);
+const RETIRE_FAILED: Finding =
+    ("RetireFailed", "the Job that retires the primary has failed; run `holdfast cluster retire` there");
+
+/// Returns the primary that a member's cluster has replaced.
+fn predecessor(response: &MemberResponse) -> Option<&PredecessorView> {
+    response.predecessors.iter().find(|old| !old.restored).filter(|_| response.standby.is_none())
+}
+
+/// Repeats the request for the switch on each member, which keeps its token only in memory.
+async fn lend_token(
+    kube: &kube::Client,
+    desired: &Desired,
+    observation: &Observation,
+    primary: &str,
+) -> Result<(), CallError> {
+    let promotion = desired.standby.as_ref().and_then(|standby| standby.promote.as_ref());
+    let Some(promotion) = promotion.filter(|it| it.admin_token_secret_ref.is_some() && !desired.is_paused)
+    else {
+        return Ok(());
+    };
+    let Ok(request) = call::request(kube, desired, promotion, primary).await? else { return Ok(()) };
+    let members = observation.observed.slots.values().filter_map(|seen| {
+        predecessor(seen.answer.as_ref()?)?;
+        observation.members.client(seen.pod.as_ref()?.ip.as_deref()?).ok()
+    });
+    for result in join_all(members.map(async |member| Box::pin(member.switch_over(&request)).await)).await {
+        if let Err(error) = result {
+            debug!(%error, "failed to give a member the admin token of its old primary");
         }
-        (Some(token), None, Some(standby)) if !is_retired && may_retire(desired, observed) => {
-            let job = build::retire_job(desired, spec, token, &standby.primary_cluster_id);
-            jobs.create(&post_params(), &job)
-                .await
-                .map(drop)
-                .map_err(failed("create the Job that retires the primary"))
-        }
-        (Some(_), ..) | (None, None, _) => Ok(()),
     }
+    Ok(())
 }
 
-/// A retirement stops the primary's service, so there must be a successor.
-fn may_retire(desired: &Desired, observed: &Observed) -> bool {
-    let Some(promotion) = desired.promotion() else { return super::is_promoted(&observed.status) };
-    let can_take_over = match most_advanced(observed) {
-        Some(standby) => standby.follows() || promotion.mode == PromoteMode::Forced,
-        None => observed.status.recovery.as_ref().is_some_and(|recovery| recovery.stops_members()),
-    };
-    can_take_over && !desired.is_hibernating && !is_promoted_at_creation(desired)
-}
-
-fn condition(observed: &Observed, name: &str, job: Option<&JobState>) -> ConditionValue {
-    let was_retired = reason_of(&observed.status.conditions, CONDITION) == Some("Retired");
-    // A standby that follows also sees the end of a retirement.
-    let seen = all(observed).filter(super::Standby::follows).map(|standby| standby.is_primary_retired).max();
-    let (is_retired, reason, message) = match (seen, job) {
-        (Some(true), _) | (None, Some(JobState::Succeeded)) => {
-            (true, "Retired", "the primary is retired".to_owned())
-        }
-        (None, _) if was_retired => (true, "Retired", "the primary is retired".to_owned()),
-        (_, Some(JobState::Running)) => {
-            (false, "Retiring", format!("Job {name} retires the primary as soon as that responds"))
-        }
-        (_, Some(JobState::Failed(why))) => (
-            false,
-            "RetireFailed",
-            format!("Job {name} failed: {why}; check its pod's log, and delete the Job to retry"),
-        ),
-        (Some(false), _) | (None, None) => {
-            (false, "NotRetired", "the primary may still grant locks and accept writes".to_owned())
-        }
-    };
-    let status = if is_retired { ConditionStatus::True } else { ConditionStatus::False };
-    ConditionValue { status, reason: reason.into(), message }
+/// Reports the Job with which the operator of 0.3.0 retires a primary, and deletes it if the spec no longer has its token.
+async fn of_released_job(kube: &kube::Client, desired: &Desired) -> Result<Finding, CallError> {
+    let jobs: Api<Job> = Api::namespaced(kube.clone(), &desired.identity.namespace);
+    let name = names::retire_job(&desired.identity.name);
+    let is_own = |job: &Job| job.owner_references().iter().any(|owner| owner.uid == desired.identity.uid);
+    let found = jobs.get_opt(&name).await.map_err(failed("read the Job that retires the primary"))?;
+    let Some(job) = found.filter(is_own) else { return Ok(NOT_RETIRED) };
+    let promotion = desired.standby.as_ref().and_then(|standby| standby.promote.as_ref());
+    if promotion.is_none_or(|it| it.admin_token_secret_ref.is_none()) && !desired.is_paused {
+        let deleted = jobs.delete(&name, &DeleteParams::background()).await;
+        deleted.map_err(failed("delete the Job that retires the primary"))?;
+    }
+    Ok(match job_state(&job, &[]) {
+        JobState::Succeeded => RETIRED,
+        JobState::Running => RETIRING,
+        JobState::Failed(_) => RETIRE_FAILED,
+    })
 }

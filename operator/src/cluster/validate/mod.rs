@@ -147,14 +147,16 @@ pub fn validate(cluster: &HoldfastCluster, defaults: &ImageSpec) -> Result<Desir
         standby: standby
             .clone()
             .filter(|_| !cluster.status.as_ref().is_some_and(super::standby::is_promoted)),
+        region_issuer: standby.as_ref().and_then(|standby| standby.issuer.clone()),
     };
-    Ok(Desired {
+    let mut desired = Desired {
         is_deleting,
         size,
         observers: u32::try_from(*observers).unwrap_or(0),
         is_paused: *paused,
         is_hibernating: *hibernate,
         spec_hash: spec_hash(&pod_template(&identity, &pods)),
+        standby_hash: None,
         identity,
         pods,
         storage: Storage {
@@ -172,7 +174,9 @@ pub fn validate(cluster: &HoldfastCluster, defaults: &ImageSpec) -> Result<Desir
         security: security.clone(),
         recovery: recovery.clone().unwrap_or_default(),
         standby: standby.clone(),
-    })
+    };
+    desired.hash_templates();
+    Ok(desired)
 }
 
 /// Returns the defaults for omitted image fields: `status.image`, recorded when the cluster was created, or

@@ -145,15 +145,14 @@ spec:
   backoffLimit: 3
   template:
     metadata:
-      annotations:
-        holdfast.dev/labels: app.kubernetes.io/part-of,team
+      annotations: {}
       labels:
         app.kubernetes.io/instance: customized
         app.kubernetes.io/managed-by: holdfast-operator
         app.kubernetes.io/name: holdfast-restore
         app.kubernetes.io/part-of: shop
         holdfast.dev/cluster: customized
-        team: storage
+        team: locks
     spec:
       affinity:
         nodeAffinity:
@@ -162,6 +161,20 @@ spec:
             - matchExpressions:
               - key: spot
                 operator: DoesNotExist
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+          - podAffinityTerm:
+              labelSelector:
+                matchLabels:
+                  app.kubernetes.io/name: holdfast-node
+                  holdfast.dev/cluster: customized
+              topologyKey: kubernetes.io/hostname
+            weight: 100
+          requiredDuringSchedulingIgnoredDuringExecution:
+          - labelSelector:
+              matchLabels:
+                app: database
+            topologyKey: kubernetes.io/hostname
       automountServiceAccountToken: false
       containers:
       - command:
@@ -173,13 +186,72 @@ spec:
         - --name
         - customized-0
         env:
-        - name: HOLDFAST_QUIET_PERIOD
-          value: auto
+        - name: HOLDFAST_NAME
+          valueFrom:
+            fieldRef:
+              fieldPath: metadata.name
+        - name: HOLDFAST_ADVERTISE_HOST
+          value: $(HOLDFAST_NAME).customized-nodes.infra.svc
+        - name: HOLDFAST_DATA_DIR
+          value: /var/lib/holdfast/data
+        - name: HOLDFAST_API_ADDR
+          value: '[::]:7700'
+        - name: HOLDFAST_PEER_ADDR
+          value: '[::]:7701'
+        - name: HOLDFAST_GOSSIP_ADDR
+          value: '[::]:7702'
+        - name: HOLDFAST_OPS_ADDR
+          value: '[::]:7703'
+        - name: HOLDFAST_GOSSIP_SEEDS
+          value: customized-nodes.infra.svc:7702
+        - name: HOLDFAST_PEER_KEY_FILE
+          value: /etc/holdfast/keys/peer-key
+        - name: HOLDFAST_GOSSIP_KEY_FILE
+          value: /etc/holdfast/keys/gossip-key
+        - name: HOLDFAST_ADMIN_TOKEN_FILE
+          value: /etc/holdfast/keys/admin-token
+        - name: HOLDFAST_RAFT_HEARTBEAT_MS
+          value: '100'
+        - name: HOLDFAST_RAFT_ELECTION_MS_MIN
+          value: '400'
+        - name: HOLDFAST_RAFT_ELECTION_MS_MAX
+          value: '800'
+        - name: HOLDFAST_SNAPSHOT_MB_PER_S
+          value: '100'
+        - name: HOLDFAST_LOG_LEVEL
+          value: info
+        - name: HOLDFAST_LOG_FORMAT
+          value: json
         - name: HOLDFAST_AUDIT_FILE
           value: /audit/log
+        - name: HOLDFAST_QUIET_PERIOD
+          value: auto
         image: example/holdfast:1.0.0
         imagePullPolicy: IfNotPresent
         name: holdfast
+        ports:
+        - containerPort: 7700
+          name: api
+          protocol: TCP
+        - containerPort: 7701
+          name: peer
+          protocol: TCP
+        - containerPort: 7702
+          name: gossip
+          protocol: UDP
+        - containerPort: 7702
+          name: gossip-tcp
+          protocol: TCP
+        - containerPort: 7703
+          name: ops
+          protocol: TCP
+        readinessProbe:
+          failureThreshold: 3
+          httpGet:
+            path: /readyz
+            port: ops
+          periodSeconds: 2
+          timeoutSeconds: 4
         resources:
           limits:
             memory: 1Gi
@@ -196,12 +268,18 @@ spec:
         volumeMounts:
         - mountPath: /var/lib/holdfast
           name: data
-        - mountPath: /backup
-          name: backup
+        - mountPath: /etc/holdfast/keys
+          name: keys
           readOnly: true
         - mountPath: /audit
           name: audit
+        - mountPath: /backup
+          name: backup
+          readOnly: true
       enableServiceLinks: false
+      initContainers:
+      - image: example/tools
+        name: prepare
       nodeSelector:
         disk: nvme
         pool: system
@@ -214,18 +292,43 @@ spec:
         supplementalGroups:
         - 2000
       serviceAccountName: holdfast
+      terminationGracePeriodSeconds: 2
       tolerations:
+      - effect: NoExecute
+        key: node.kubernetes.io/not-ready
+        operator: Exists
+      - effect: NoExecute
+        key: node.kubernetes.io/unreachable
+        operator: Exists
       - key: dedicated
         operator: Exists
+      topologySpreadConstraints:
+      - labelSelector:
+          matchLabels:
+            app.kubernetes.io/name: holdfast-node
+            holdfast.dev/cluster: customized
+        maxSkew: 1
+        topologyKey: topology.kubernetes.io/zone
+        whenUnsatisfiable: DoNotSchedule
+      - maxSkew: 1
+        topologyKey: rack
+        whenUnsatisfiable: ScheduleAnyway
       volumes:
+      - name: keys
+        secret:
+          defaultMode: 288
+          secretName: customized-keys
+      - emptyDir: {}
+        name: audit
+      - configMap:
+          name: shipper
+        name: settings
       - name: data
         persistentVolumeClaim:
           claimName: data-customized-0
       - name: backup
         persistentVolumeClaim:
           claimName: backups
-      - emptyDir: {}
-        name: audit
 ---
 apiVersion: apps/v1
 kind: StatefulSet

@@ -133,12 +133,23 @@ spec:
   backoffLimit: 3
   template:
     metadata:
+      annotations:
+        example.com/scrape: 'false'
       labels:
         app.kubernetes.io/instance: full
         app.kubernetes.io/managed-by: holdfast-operator
         app.kubernetes.io/name: holdfast-restore
         holdfast.dev/cluster: full
+        team: infra
     spec:
+      affinity:
+        podAntiAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+          - labelSelector:
+              matchLabels:
+                app.kubernetes.io/name: holdfast-node
+                holdfast.dev/cluster: full
+            topologyKey: kubernetes.io/hostname
       automountServiceAccountToken: false
       containers:
       - command:
@@ -150,11 +161,70 @@ spec:
         - --name
         - full-0
         env:
+        - name: HOLDFAST_NAME
+          valueFrom:
+            fieldRef:
+              fieldPath: metadata.name
+        - name: HOLDFAST_ADVERTISE_HOST
+          value: $(HOLDFAST_NAME).full-nodes.infra.svc
+        - name: HOLDFAST_DATA_DIR
+          value: /var/lib/holdfast/data
+        - name: HOLDFAST_API_ADDR
+          value: 0.0.0.0:7700
+        - name: HOLDFAST_PEER_ADDR
+          value: 0.0.0.0:7701
+        - name: HOLDFAST_GOSSIP_ADDR
+          value: 0.0.0.0:7702
+        - name: HOLDFAST_OPS_ADDR
+          value: 0.0.0.0:7703
+        - name: HOLDFAST_GOSSIP_SEEDS
+          value: full-nodes.infra.svc:7702
+        - name: HOLDFAST_PEER_KEY_FILE
+          value: /etc/holdfast/keys/peer-key
+        - name: HOLDFAST_GOSSIP_KEY_FILE
+          value: /etc/holdfast/keys/gossip-key
+        - name: HOLDFAST_ADMIN_TOKEN_FILE
+          value: /etc/holdfast/keys/admin-token
+        - name: HOLDFAST_RAFT_HEARTBEAT_MS
+          value: '250'
+        - name: HOLDFAST_RAFT_ELECTION_MS_MIN
+          value: '1000'
+        - name: HOLDFAST_RAFT_ELECTION_MS_MAX
+          value: '2000'
+        - name: HOLDFAST_SNAPSHOT_MB_PER_S
+          value: '40'
+        - name: HOLDFAST_LOG_LEVEL
+          value: debug
+        - name: HOLDFAST_LOG_FORMAT
+          value: text
         - name: HOLDFAST_QUIET_PERIOD
           value: auto
         image: registry.example:5000/infra/holdfast:1.2.3
         imagePullPolicy: Always
         name: holdfast
+        ports:
+        - containerPort: 7700
+          name: api
+          protocol: TCP
+        - containerPort: 7701
+          name: peer
+          protocol: TCP
+        - containerPort: 7702
+          name: gossip
+          protocol: UDP
+        - containerPort: 7702
+          name: gossip-tcp
+          protocol: TCP
+        - containerPort: 7703
+          name: ops
+          protocol: TCP
+        readinessProbe:
+          failureThreshold: 3
+          httpGet:
+            path: /readyz
+            port: ops
+          periodSeconds: 2
+          timeoutSeconds: 2
         resources:
           limits:
             cpu: '4'
@@ -172,6 +242,9 @@ spec:
         volumeMounts:
         - mountPath: /var/lib/holdfast
           name: data
+        - mountPath: /etc/holdfast/keys
+          name: keys
+          readOnly: true
         - mountPath: /backup
           name: backup
           readOnly: true
@@ -190,12 +263,31 @@ spec:
         runAsUser: 65532
         seccompProfile:
           type: RuntimeDefault
+      terminationGracePeriodSeconds: 2
       tolerations:
+      - effect: NoExecute
+        key: node.kubernetes.io/not-ready
+        operator: Exists
+      - effect: NoExecute
+        key: node.kubernetes.io/unreachable
+        operator: Exists
       - effect: NoSchedule
         key: example.com/dedicated
         operator: Equal
         value: holdfast
+      topologySpreadConstraints:
+      - labelSelector:
+          matchLabels:
+            app.kubernetes.io/name: holdfast-node
+            holdfast.dev/cluster: full
+        maxSkew: 1
+        topologyKey: topology.kubernetes.io/zone
+        whenUnsatisfiable: DoNotSchedule
       volumes:
+      - name: keys
+        secret:
+          defaultMode: 288
+          secretName: full-keys
       - name: data
         persistentVolumeClaim:
           claimName: data-full-0

@@ -47,8 +47,10 @@ async fn start(
     name: &str,
     args: &[&str],
     has_credentials: bool,
+    env: &Value,
 ) -> Result<()> {
-    let mut container = json!({ "name": "cli", "image": format!("{REPOSITORY}:{TAG}"), "args": args });
+    let mut container =
+        json!({ "name": "cli", "image": format!("{REPOSITORY}:{TAG}"), "args": args, "env": env });
     // Without a request, a pod on a busy node gets almost no CPU, and its own timeouts expire.
     container["resources"] = json!({ "requests": { "cpu": "50m" } });
     // Kubernetes' default. The local cluster evicts after 20 s, and a node can be NotReady for that long after an outage.
@@ -74,7 +76,7 @@ pub(crate) async fn run_once(
     name: &str,
     args: &[&str],
 ) -> Result<(bool, String)> {
-    start(kube, cluster, name, args, true).await?;
+    start(kube, cluster, name, args, true, &Value::Null).await?;
     let phase = eventually("the pod to end", TIMEOUT, async || {
         let phase = kube.kubectl(&["get", "pod", name, "-o", "jsonpath={.status.phase}"]).await?;
         ensure!(phase == "Succeeded" || phase == "Failed", "it is {phase}");
@@ -112,7 +114,23 @@ impl Application {
     ) -> Result<Self> {
         let ttl = format!("--ttl={ttl_seconds}s");
         let args = ["lock", "run", name, &ttl, "--", HOLDFAST, "config", "watch", "unused/"];
-        start(kube, cluster, name, &args, has_credentials).await?;
+        start(kube, cluster, name, &args, has_credentials, &Value::Null).await?;
+        Self::holding(kube, name).await
+    }
+
+    /// Starts it with the default TTL, and with these variables.
+    pub(crate) async fn start_with_env(
+        kube: &Kube,
+        cluster: &KubeCluster,
+        name: &str,
+        env: &Value,
+    ) -> Result<Self> {
+        let args = ["lock", "run", name, "--", HOLDFAST, "config", "watch", "unused/"];
+        start(kube, cluster, name, &args, true, env).await?;
+        Self::holding(kube, name).await
+    }
+
+    async fn holding(kube: &Kube, name: &str) -> Result<Self> {
         let mut started = Self { kube: kube.clone(), name: name.to_owned(), token: 0 };
         let token = async || started.current_token().await;
         started.token = eventually(&format!("{name} to hold its lock"), TIMEOUT, token).await?;

@@ -37,7 +37,7 @@ pub(crate) const RECOVER: Section = Section("docs/guides/backup.md", "Restore fr
 pub(crate) const ENCRYPTION: Section = Section("docs/guides/encryption.md", "On Kubernetes");
 pub(crate) const LOST_QUORUM: Section = Section("docs/guides/recovery.md", "A quorum, on Kubernetes");
 pub(crate) const STANDBY: Section = Section("docs/guides/standby.md", "Follow on Kubernetes");
-pub(crate) const SWITCH: Section = Section("docs/guides/standby.md", "Promote on Kubernetes");
+pub(crate) const SWITCH: Section = Section("docs/guides/standby.md", "Switch on Kubernetes");
 const CREDENTIALS: &str = "docs/guides/client-credentials.md";
 pub(crate) const APIS: Section = Section(CREDENTIALS, "Prepare the cluster");
 pub(crate) const CERTIFICATE: Section = Section(CREDENTIALS, "A certificate");
@@ -123,7 +123,7 @@ impl UserShell {
         let config: Value = kube.json(&["config", "view", "--minify", "-o", "json"]).await?;
         let mut context = config["contexts"][0].clone();
         context["context"]["namespace"] = json!(kube.namespace());
-        let overlay = json!({ "apiVersion": "v1", "kind": "Config", "contexts": [context] });
+        let overlay = json!({ "apiVersion": "v1", "kind": "Config", "current-context": context["name"], "contexts": [context] });
         fs::write(folder.path().join("context"), overlay.to_string())?;
         Ok(Self { folder })
     }

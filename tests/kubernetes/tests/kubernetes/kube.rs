@@ -15,6 +15,8 @@ use crate::retry::TIMEOUT;
 #[derive(Clone, Debug)]
 pub(crate) struct Kube {
     namespace: String,
+    /// Its context in the `KUBECONFIG`, unless that is the current one.
+    context: Option<&'static str>,
 }
 
 /// A list as kubectl prints it.
@@ -29,12 +31,17 @@ impl Kube {
         let versions = run("kubectl", &["version"], "").await?.text()?;
         // Not through `println!`, which the test runner captures.
         write!(std::io::stdout(), "{versions}")?;
-        Ok(Self { namespace: "default".to_owned() })
+        Ok(Self { namespace: "default".to_owned(), context: None })
     }
 
     /// The same cluster in another namespace.
     pub(crate) fn within(&self, namespace: &str) -> Self {
-        Self { namespace: namespace.to_owned() }
+        Self { namespace: namespace.to_owned(), context: self.context }
+    }
+
+    /// The same namespace in the cluster of a context.
+    pub(crate) fn at(&self, context: &'static str) -> Self {
+        Self { context: Some(context), ..self.clone() }
     }
 
     /// The default namespace.
@@ -101,7 +108,7 @@ impl Kube {
 
     /// Requests the eviction of a pod, as `kubectl drain` does.
     pub(crate) async fn evict(&self, pod: &str) -> Result<CommandOutput> {
-        let Self { namespace } = self;
+        let namespace = &self.namespace;
         let metadata = json!({ "name": pod, "namespace": namespace });
         let eviction = json!({ "apiVersion": "policy/v1", "kind": "Eviction", "metadata": metadata });
         let path = format!("/api/v1/namespaces/{namespace}/pods/{pod}/eviction");
@@ -123,19 +130,24 @@ impl Kube {
 
     /// Runs `helm install` or `helm upgrade` with these values.
     pub(crate) async fn helm_with(&self, args: &[&str], values: &Value) -> Result<()> {
-        let mut args = self.named(args);
+        let mut args = self.with_flags("--kube-context", args);
         args.extend(["--values", "-"]);
         run("helm", &args, &values.to_string()).await?.text().map(drop)
     }
 
     /// Runs helm.
     pub(crate) async fn helm(&self, args: &[&str]) -> Result<String> {
-        run("helm", &self.named(args), "").await?.text()
+        run("helm", &self.with_flags("--kube-context", args), "").await?.text()
     }
 
-    /// Prepends `--namespace` to the arguments.
-    fn named<'a>(&'a self, args: &[&'a str]) -> Vec<&'a str> {
+    /// Prepends the namespace and the context to the arguments of kubectl.
+    pub(crate) fn named<'a>(&'a self, args: &[&'a str]) -> Vec<&'a str> {
+        self.with_flags("--context", args)
+    }
+
+    fn with_flags<'a>(&'a self, context_flag: &'a str, args: &[&'a str]) -> Vec<&'a str> {
         let mut named = vec!["--namespace", self.namespace.as_str()];
+        named.extend(self.context.into_iter().flat_map(|context| [context_flag, context]));
         named.extend(args);
         named
     }

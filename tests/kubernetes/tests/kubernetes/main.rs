@@ -10,8 +10,8 @@
 //!   platform   the smoke scenario on IPv6 alone, with user IDs that are assigned as on OpenShift
 //!   backups    a schedule writes encrypted backups to S3 and prunes them; an outage of the store; a restore from the bucket
 //!   encryption a cluster under load gets a key and rotates it; a wrong Secret; a restore with another key
-//!   recovery   two of three disks are lost, and then all, while the operator is killed
-//!   standby    two namespaces follow each other, switch by plan, and switch back by force
+//!   recovery   two of three disks are lost, then all, and then two zones, while the operator is killed
+//!   standby    two Kubernetes clusters switch there and back by plan, and then by force
 //!   outage     a lock outlasts an outage of the API server that is longer than its holder's token lives
 //!   consumers  Curator, kazoo and etcdctl keep locks on an enforced cluster; the operator reports what it cannot do
 //!   store      Kubernetes runs on Holdfast in place of etcd, and rolls a Deployment out while the leader is killed
@@ -31,6 +31,7 @@ mod diagnoses;
 mod encryption;
 mod evictions;
 mod examples;
+mod habits;
 mod helm_changes;
 mod helm_release;
 mod images;
@@ -96,7 +97,7 @@ const SUITES: [&str; 14] = [
     "standby",
 ];
 /// The namespaces of the suites.
-const NAMESPACES: [&str; 13] = [
+const NAMESPACES: [&str; 14] = [
     tour::HOME,
     tenants::BILLING,
     tenants::SHOP,
@@ -109,7 +110,8 @@ const NAMESPACES: [&str; 13] = [
     "encryption",
     "recovery",
     "standby",
-    standby::FAR,
+    standby::SHOP,
+    standby::ONLY_EU,
 ];
 /// The plural names of Holdfast's CRDs.
 const CRDS: [&str; 5] =

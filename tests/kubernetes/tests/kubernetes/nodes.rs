@@ -16,6 +16,8 @@ const SCRIPTS_ENV: &str = "HOLDFAST_E2E_NODE_SCRIPTS";
 #[derive(Clone, Debug)]
 pub(crate) struct NodeControl {
     scripts: PathBuf,
+    /// Whether it is for the second cluster of `tests/kube`.
+    is_far: bool,
 }
 
 /// The processes of a pod, found in advance so that they can be killed without delay. They are held as pidfds, because the
@@ -28,7 +30,12 @@ pub(crate) struct PodProcesses {
 impl NodeControl {
     /// Returns `None` unless the tests have started the cluster.
     pub(crate) fn find() -> Option<Self> {
-        std::env::var_os(SCRIPTS_ENV).map(|scripts| Self { scripts: PathBuf::from(scripts) })
+        std::env::var_os(SCRIPTS_ENV).map(|scripts| Self { scripts: PathBuf::from(scripts), is_far: false })
+    }
+
+    /// Returns the control of the second cluster.
+    pub(crate) fn far(&self) -> Self {
+        Self { is_far: true, ..self.clone() }
     }
 
     pub(crate) fn is_kind(&self) -> bool {
@@ -105,8 +112,10 @@ impl NodeControl {
     }
 
     async fn script(&self, name: &str, args: &[&str]) -> Result<String> {
+        let (name, args) =
+            if self.is_far { ("far", [&[name], args].concat()) } else { (name, args.to_vec()) };
         let path = self.scripts.join(name);
-        run(path.to_str().context("the scripts have a path in UTF-8")?, args, "").await?.text()
+        run(path.to_str().context("the scripts have a path in UTF-8")?, &args, "").await?.text()
     }
 }
 

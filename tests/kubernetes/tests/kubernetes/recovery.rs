@@ -5,15 +5,18 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use holdfast_crds::HoldfastCluster;
 use holdfast_crds::cluster::{RecoveryPhase, RecoveryStatus};
+use k8s_openapi::api::core::v1::PersistentVolume;
 use serde_json::json;
 
 use crate::applications::{self, Application};
 use crate::buckets;
-use crate::cluster::KubeCluster;
+use crate::cluster::{HOLDFAST, KubeCluster};
 use crate::examples::{self, UserShell};
+use crate::habits::{self, Git};
 use crate::helm_release::{HelmRelease, chart, values_within};
 use crate::nodes::NodeControl;
 use crate::operator_killer::OperatorKiller;
+use crate::pods;
 use crate::retry::{TIMEOUT, eventually};
 use crate::steps::RECOVERY_STEPS;
 use crate::suite::Suite;
@@ -29,24 +32,37 @@ pub(crate) async fn run_steps(suite: &Suite, nodes: Option<&NodeControl>) -> Res
         let release =
             HelmRelease::install(kube, "holdfast-recovery", &chart(), &values_within(kube.namespace()))
                 .await?;
-        let spec = json!({ "storage": { "size": "1Gi" }, "security": { "mode": "Enforced" } });
-        let cluster = KubeCluster::create(kube, "prod", &spec).await?;
+        habits::create_key(kube).await?;
+        let mut spec = habits::spec();
+        spec["security"] = json!({ "mode": "Enforced" });
+        let cluster = KubeCluster::named(kube, "prod");
+        let git = Git::new(&cluster, spec);
+        git.apply().await?;
         cluster.settled().await?;
         let access = json!({ "clusterRef": "prod", "role": "user", "subjects": ["sa:recovery/default"] });
         applications::grant(kube, "applications", &access).await?;
-        anyhow::Ok((release, cluster))
+        anyhow::Ok((release, cluster, git))
     };
-    let (release, cluster) = suite.stage("an enforced cluster starts", installed).await?;
-    let killed = killed_during(suite, &release, nodes, from_survivor(suite, &cluster, &shell));
-    suite.step("two disks are lost, and the operator is killed at each step", killed).await?;
-    suite
-        .step("all disks are lost, and a scheduled backup is used", from_backup(suite, &cluster, &shell))
-        .await?;
+    let (release, cluster, git) = suite.stage("an enforced cluster starts", installed).await?;
+    let steps = async {
+        let killed = killed_during(suite, &release, nodes, from_survivor(suite, &cluster, &shell));
+        suite.step("two disks are lost, and the operator is killed at each step", killed).await?;
+        suite
+            .step("all disks are lost, and a scheduled backup is used", from_backup(suite, &cluster, &shell))
+            .await?;
+        let title = "two of three zones are lost";
+        let Some(nodes) = nodes else {
+            suite.skip(title, "control of the Kubernetes nodes");
+            return Ok(());
+        };
+        suite.step(title, without_two_zones(suite, &cluster, &shell, &release, nodes)).await
+    };
+    git.during(steps).await?;
     release.uninstall().await
 }
 
 /// Runs a recovery, and kills the operator after each kind of its steps.
-pub(crate) async fn killed_during(
+async fn killed_during(
     suite: &Suite,
     release: &HelmRelease,
     nodes: Option<&NodeControl>,
@@ -190,5 +206,72 @@ async fn from_backup(suite: &Suite, cluster: &KubeCluster, shell: &UserShell) ->
     cluster.edit(&json!({ "recovery": { "confirm": proposed.id, "identitySecretRef": identity } })).await?;
     check_new_cluster(suite, cluster, holder, lost).await?;
     ensure!(cluster.value("saved").await?.as_deref() == Some("yes"), "the value was lost");
+    Ok(())
+}
+
+/// The Node objects stay, as those of a zone that is cut off do.
+async fn without_two_zones(
+    suite: &Suite,
+    cluster: &KubeCluster,
+    shell: &UserShell,
+    release: &HelmRelease,
+    nodes: &NodeControl,
+) -> Result<()> {
+    let kube = &cluster.kube;
+    cluster.put("zonal", "yes").await?;
+    let token = cluster.token("zonal").await?;
+    let volumes = async || {
+        let all: Vec<PersistentVolume> = kube.list("persistentvolumes", "").await?;
+        let is_own =
+            |volume: &PersistentVolume| json!(volume.spec)["claimRef"]["namespace"] == kube.namespace();
+        anyhow::Ok(Vec::from_iter(all.into_iter().filter(is_own).filter_map(|volume| volume.metadata.name)))
+    };
+    let before = volumes().await?;
+    let home =
+        pods::node(release.operators("Running").await?.first().context("an operator runs")?).to_owned();
+    let (survivors, lost): (Vec<_>, Vec<_>) =
+        cluster.pods().await?.into_iter().partition(|pod| pods::node(pod) == home);
+    let [survivor] = &survivors[..] else { anyhow::bail!("the members are not spread over the zones") };
+    for pod in &lost {
+        nodes.kill(pods::node(pod)).await?;
+    }
+
+    let service = format!("--endpoint=https://prod.{}.svc:7700", kube.namespace());
+    let reads = async {
+        loop {
+            let read = ["config", "get", "--stale", "zonal", "--timeout=30s", &service];
+            ensure!(cluster.holdfast_in(survivor, &read).await?.text()? == "yes");
+            tokio::time::sleep(Duration::from_secs(1)).await;
+        }
+    };
+    let proposed = tokio::select! {
+        failed = reads => failed,
+        proposed = proposal(cluster, shell, "confirm only if that is off") => proposed,
+    }?;
+    let confirmed = Instant::now();
+    shell.run(&format!("kubectl holdfast recover prod --confirm {} --quiet-period 0s", proposed.id)).await?;
+    let is_completed = |it: &RecoveryStatus| it.id == proposed.id && it.phase == RecoveryPhase::Completed;
+    cluster
+        .until("to complete its recovery", |resource| recovery_of(resource).is_some_and(is_completed))
+        .await?;
+    let served = confirmed.elapsed();
+    cluster.settled().await?;
+    suite.report(&format!(
+        "after the confirmation: config in {served:.0?}, Ready in {:.0?}",
+        confirmed.elapsed()
+    ));
+
+    ensure!(cluster.value("zonal").await?.as_deref() == Some("yes") && token < cluster.token("zonal").await?);
+    let after = volumes().await?;
+    ensure!(
+        before.iter().all(|volume| after.contains(volume)),
+        "of the volumes {before:?}, {after:?} are left"
+    );
+    let pruned =
+        cluster.kube.kubectl(&["exec", pods::name(survivor), "--", HOLDFAST, "prune", "--yes"]).await?;
+    ensure!(pruned.contains("deleted") && cluster.value("zonal").await?.is_some(), "{pruned}");
+    for pod in &lost {
+        nodes.start(pods::node(pod)).await?;
+    }
     Ok(())
 }

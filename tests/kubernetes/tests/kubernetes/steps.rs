@@ -64,7 +64,7 @@ impl StepWatch {
     /// Watches all clusters of a namespace, starting with the existing events.
     pub(crate) fn follow(kube: &Kube) -> Result<Self> {
         let mut command = Command::new("kubectl");
-        command.args(["--namespace", kube.namespace(), "get", "events", "--watch", "--output", EVENT_FORMAT]);
+        command.args(kube.named(&["get", "events", "--watch", "--output", EVENT_FORMAT]));
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::inherit()).kill_on_drop(true);
         let mut kubectl = command.spawn().context("run kubectl")?;
         let output = kubectl.stdout.take().context("its output is a pipe")?;
@@ -83,7 +83,9 @@ impl StepWatch {
 }
 
 fn is_step(reason: &str) -> bool {
-    STEPS.contains(&reason) || RECOVERY_STEPS.contains(&reason)
+    STEPS.contains(&reason)
+        || RECOVERY_STEPS.contains(&reason)
+        || ["AbandonPod", "Switch", "Demote"].contains(&reason)
 }
 
 /// Parses a line of the watch. Returns `None` for other events than steps.

@@ -10,14 +10,16 @@ use crate::cluster::plan::{Situation, Step, history, recovery};
 
 /// Invariant 10. A member's data is deleted only after all sources have agreed on its loss for the grace
 /// period. Unused data may be deleted at once: that of a removed member, or of a slot beyond the replica
-/// count. A recovery deletes the PVCs that no pod can mount.
+/// count. A recovery deletes the PVCs that no pod can prepare, and retains their volumes.
 pub(super) fn only_lost_data_is_deleted(
     step: &Step,
     situation: &Situation<'_>,
 ) -> Result<(), InvariantViolation> {
     let Step::DeleteClaim { slot, .. } = step else { return Ok(()) };
-    let is_released =
-        situation.is_recovering() && situation.pvc(*slot).is_some_and(|pvc| !recovery::is_usable(pvc));
+    let cannot_prepare =
+        |pvc| situation.observed.restore.as_ref().is_some_and(|job| recovery::cannot_prepare(job, pvc));
+    let is_released = situation.is_recovering()
+        && situation.pvc(*slot).is_some_and(|pvc| !recovery::is_usable(pvc) || cannot_prepare(pvc));
     if situation.leader_view.is_none() && !is_released {
         return Err(InvariantViolation::NoLeader);
     }

@@ -15,11 +15,21 @@ impl ClusterModel {
         self.place_pods();
         self.make_pods();
         self.end_pods();
-        if let Some(job) = &mut self.restore {
-            job.state = JobState::Succeeded;
-        }
+        self.run_task();
+        self.follow();
         self.elect();
         self.write();
+    }
+
+    /// Completes the Job, or the pod that prepares a PVC unless its Kubernetes node is lost.
+    fn run_task(&mut self) {
+        let pvc = self.restore.as_ref().and_then(|job| self.pvcs.get(&job.slot?.0));
+        let is_stranded = pvc.is_some_and(|pvc| !self.is_up(pvc.kube_node));
+        match &mut self.restore {
+            Some(job) if is_stranded => job.is_stranded = true,
+            Some(job) => job.state = JobState::Succeeded,
+            None => {}
+        }
     }
 
     pub(crate) fn is_up(&self, kube_node: Option<usize>) -> bool {
@@ -35,7 +45,7 @@ impl ClusterModel {
                 && self.is_up(pod.kube_node)
                 && ![BROKEN, TOO_OLD, WRONG_KEY].contains(&pod.spec_hash.0.as_str());
             let has_disk = self.pvcs.get(&slot).is_some_and(|pvc| !pvc.is_deleting && !pvc.disk.is_damaged);
-            if pod.is_started || pod.is_deleting || !can_start || !has_disk {
+            if pod.is_started || pod.is_deleting || !can_start || !has_disk || !self.assume_role(slot) {
                 continue;
             }
             let fresh = self.number();
@@ -53,6 +63,9 @@ impl ClusterModel {
             }
             // A volume stays on the Kubernetes node where it was provisioned.
             let own = usize::try_from(*slot).unwrap() % self.kube_nodes.len();
+            let is_recovered = self.status.recovery.as_ref().is_some_and(|it| !it.prepared.is_empty());
+            let spare = self.kube_nodes.iter().position(Option::is_none);
+            let own = spare.filter(|_| is_recovered && self.kube_nodes[own].is_some()).unwrap_or(own);
             let kube_node = pvc.kube_node.unwrap_or(own);
             if self.kube_nodes[kube_node].is_none() {
                 pvc.kube_node = Some(kube_node);

@@ -60,14 +60,15 @@ impl ClusterModel {
         let (leader, log) = elected.map(|(_, disk)| (disk.node, disk.log.clone())).unwrap_or_default();
         self.leader = leader;
         let lost = self.acknowledged.iter().find(|entry| log.binary_search(entry).is_err());
-        if let Some(lost) = lost.filter(|_| leader.is_some()) {
+        let is_active = self.leader_slot().is_some_and(|slot| self.successor_of(slot).is_none());
+        if let Some(lost) = lost.filter(|_| is_active) {
             self.violations.push(format!("the acknowledged write {lost} is lost"));
         }
     }
 
     /// Appends an entry on the leader, and replicates its log to all running members.
     pub(super) fn write(&mut self) {
-        let Some(slot) = self.leader_slot() else { return };
+        let Some(slot) = self.leader_slot().filter(|slot| self.successor_of(*slot).is_none()) else { return };
         let entry = self.number();
         let disk = &mut self.pvcs.get_mut(&slot).unwrap().disk;
         disk.log.push(entry);

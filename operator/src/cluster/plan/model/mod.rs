@@ -13,6 +13,7 @@ mod members;
 mod observe;
 mod operator;
 mod recovery;
+mod standby;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,6 +28,7 @@ use crate::cluster::observed::{ObservedBackup, ObservedJob};
 use crate::fixtures;
 
 pub(crate) use operator::ReconcileEnd;
+use standby::OtherRegion;
 
 /// Duration of a tick.
 const TICK_SECONDS: i64 = 5;
@@ -50,6 +52,8 @@ pub(crate) struct ClusterModel {
     pub(crate) pvcs: BTreeMap<u32, ModelPvc>,
     pub(crate) restore: Option<ObservedJob>,
     pub(crate) backup: Option<ObservedBackup>,
+    /// The cluster of `spec.standby`.
+    pub(crate) other: Option<OtherRegion>,
     /// For each Kubernetes node, the time since which it is unreachable.
     pub(crate) kube_nodes: [Option<Timestamp>; KUBE_NODES],
     pub(crate) can_grow_volumes: bool,
@@ -111,6 +115,8 @@ pub(crate) struct ModelDisk {
     pub(crate) log: Vec<u64>,
     pub(crate) membership: Option<ModelMembership>,
     pub(crate) is_damaged: bool,
+    /// Whether it is a standby's. `cluster_id` is then that of the followed cluster.
+    pub(crate) is_standby: bool,
 }
 
 /// The latest membership in a log.
@@ -136,6 +142,7 @@ impl ClusterModel {
             pvcs: BTreeMap::new(),
             restore: None,
             backup: None,
+            other: None,
             kube_nodes: [None; KUBE_NODES],
             can_grow_volumes: true,
             supported_level: Some(2),

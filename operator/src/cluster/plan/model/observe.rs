@@ -16,6 +16,12 @@ use crate::cluster::observed::{
 
 impl ClusterModel {
     pub(crate) fn observe(&self) -> Observed {
+        let mut observed = self.observe_as_is();
+        crate::cluster::standby::settle_role(&mut self.desired.clone(), &mut observed);
+        observed
+    }
+
+    pub(super) fn observe_as_is(&self) -> Observed {
         let slots: BTreeSet<u32> = self.pods.keys().chain(self.pvcs.keys()).copied().collect();
         let seen = |slot: u32| ObservedSlot {
             pod: self.pods.get(&slot).map(|pod| self.observed_pod(slot, pod)),
@@ -76,7 +82,9 @@ impl ClusterModel {
             serves_zookeeper: false,
             uid: pod.uid.clone(),
             ip: Some("10.0.0.1".to_owned()),
-            is_ready: self.runs(slot) && self.phase(slot) == Phase::Serving,
+            is_ready: self.runs(slot)
+                && self.phase(slot) == Phase::Serving
+                && self.successor_of(slot).is_none(),
             is_deleting: pod.is_deleting,
             is_pending: pod.kube_node.is_none(),
             spec_hash: Some(pod.spec_hash.clone()),
@@ -110,6 +118,7 @@ impl ClusterModel {
         let removed = self.membership().map(|now| &now.removed);
         let is_removed = disk.node.is_some_and(|node| removed.is_some_and(|removed| removed.contains(&node)));
         match disk.membership {
+            None if disk.is_standby && disk.cluster_id.is_some() => Phase::Serving,
             None => Phase::Waiting,
             Some(_) if is_removed => Phase::Removed,
             Some(_) if self.leader_slot().is_some() => Phase::Serving,
@@ -152,7 +161,7 @@ impl ClusterModel {
             snapshot_progress: None,
             version: None,
         };
-        MemberResponse::new(cluster, Some(self.gossip(disk)))
+        self.with_succession(slot, MemberResponse::new(cluster, Some(self.gossip(disk))))
     }
 
     fn members(&self, now: &ModelMembership, leads: bool) -> Vec<MemberView> {

@@ -29,6 +29,7 @@ const RECONCILES_MAX: usize = 600;
 impl ClusterModel {
     /// Runs one reconcile and returns its decision.
     pub(crate) fn reconcile(&mut self, end: ReconcileEnd) -> Decision {
+        self.settle_role();
         self.close_intent();
         let observed = self.observe();
         self.remember_members();
@@ -77,6 +78,7 @@ impl ClusterModel {
 
     /// Executes a step that was planned earlier, if the invariants still allow it.
     pub(crate) fn take(&mut self, step: &Step) {
+        self.settle_role();
         if check(step, &self.desired, &self.observe(), self.now).is_ok() {
             self.act(step);
         }
@@ -114,7 +116,7 @@ impl ClusterModel {
         self.steps.push(format!("{} {about}", step.name()));
         let had_quorum = self.has_quorum() && self.membership().is_some_and(|now| now.voters.len() > 1);
         self.change(step);
-        let is_to_end = self.desired.is_hibernating || self.desired.is_deleting;
+        let is_to_end = self.desired.is_hibernating || self.desired.is_deleting || self.desired.is_standby();
         if had_quorum && !is_to_end && !self.has_quorum() {
             self.violations.push(format!("{} cost the quorum", step.name()));
         }
@@ -175,6 +177,9 @@ impl ClusterModel {
                 if let Some(pvc) = self.pvcs.get_mut(&slot.0) {
                     pvc.size = size.clone();
                 }
+            }
+            Step::AddMember { slot, .. } if self.pvcs[&slot.0].disk.is_standby => {
+                self.prepare_to_join(slot.0)
             }
             Step::AddMember { slot, node, membership_log_id } => {
                 let name = names::pod(&self.desired.identity.name, slot.0);
@@ -238,9 +243,17 @@ impl ClusterModel {
         self.start_job(None);
     }
 
-    pub(super) fn start_job(&mut self, claim_uid: Option<String>) {
-        self.restore =
-            Some(ObservedJob { uid: self.uid("job"), state: JobState::Running, obstacle: None, claim_uid });
+    pub(super) fn start_job(&mut self, prepared: Option<(Slot, String)>) {
+        let (slot, claim_uid) = prepared.unzip();
+        let state = JobState::Running;
+        self.restore = Some(ObservedJob {
+            uid: self.uid("job"),
+            state,
+            obstacle: None,
+            claim_uid,
+            slot,
+            is_stranded: false,
+        });
     }
 }
 

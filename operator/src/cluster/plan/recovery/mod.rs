@@ -2,23 +2,24 @@
 //!
 //! ```text
 //!   Proposed ─▶ Stopping ─▶ Rebuilding ─────────────────────────────────────────▶ Starting ─▶ Completed
-//!               no pod      a Job makes the new cluster in the source's PVC,      it is adopted like data whose
-//!                           then one for each other PVC moves its data aside      status was lost
+//!               no member   the source's pod makes the new cluster, and then      it is adopted like data whose
+//!                           each other pod moves the old data in its PVC aside    status was lost
 //! ```
 //!
-//! No pod starts between the first Job and the last, so the old members can never form a quorum beside the new cluster. Every
-//! Job can be repeated, and is deleted only after its success is in the status.
+//! No member starts until every PVC is prepared or released, so the old members can never form a quorum beside the new cluster.
+//! Each of those pods can be repeated, and is deleted only after its success is in the status.
 
-pub(super) mod proposal;
+pub(crate) mod proposal;
 pub(super) mod step;
 
-use holdfast_crds::cluster::{PromoteMode, RecoveryPhase, RecoveryStatus};
+use holdfast_crds::cluster::{RecoveryPhase, RecoveryStatus};
 use holdfast_crds::names;
 
 use self::step::RecoveryStep;
+use crate::cluster::desired::Desired;
 use crate::cluster::observed::{JobState, ObservedJob, ObservedPvc, Slot, VolumeState};
 use crate::cluster::plan::deletion::stop_members;
-use crate::cluster::plan::{Activity, Guard, ProposedAction, Situation, Step, standby};
+use crate::cluster::plan::{Activity, Guard, ProposedAction, Situation, Step};
 
 const NEXT: &str = "start the recovered cluster";
 
@@ -34,8 +35,7 @@ pub(crate) fn status(situation: &Situation<'_>) -> Option<RecoveryStatus> {
             }
             earlier
         }
-        Some(_) | None => standby::propose(situation)
-            .or_else(|| proposal::propose(situation))
+        Some(_) | None => proposal::propose(situation)
             .or(earlier.filter(|recovery| recovery.phase == RecoveryPhase::Completed)),
     }
 }
@@ -45,12 +45,14 @@ pub(crate) fn source_slot(cluster: &str, recovery: &RecoveryStatus) -> Slot {
     Slot(recovery.member.as_ref().and_then(|member| names::slot_of_pod(cluster, member)).unwrap_or(0))
 }
 
+/// Returns the length of the quiet period, unless it is automatic.
+pub(crate) fn quiet_seconds(desired: &Desired, recovery: &RecoveryStatus) -> Option<i32> {
+    desired.recovery.quiet_seconds.or_else(|| recovery.backup.as_ref()?.quiet_seconds)
+}
+
 pub(super) fn recover(situation: &Situation<'_>) -> Option<ProposedAction> {
     let recovery = status(situation)?;
-    let is_confirmed = match situation.desired.promotion() {
-        Some(promotion) => recovery.switchover == (promotion.mode == PromoteMode::Planned),
-        None => situation.desired.recovery.confirm.as_ref() == Some(&recovery.id),
-    };
+    let is_confirmed = situation.desired.recovery.confirm.as_ref() == Some(&recovery.id);
     if recovery.stops_members() {
         return Some(proceed(situation, &recovery, is_confirmed));
     }
@@ -82,12 +84,22 @@ fn proceed(situation: &Situation<'_>, recovery: &RecoveryStatus, is_confirmed: b
     let job = situation.observed.restore.as_ref();
 
     let is_stopping = recovery.phase == RecoveryPhase::Stopping;
-    // A Job that is running or gone may have made the new cluster, and then the old members must never start again.
-    let has_failed = !is_rebuilt && job.is_some_and(|job| matches!(job.state, JobState::Failed(_)));
-    let is_withdrawn = !is_confirmed && (is_stopping || has_failed);
+    let is_withdrawn = if situation.desired.is_standby() {
+        // The operator of 0.3.0 has begun a promotion, whose primary may have been resumed since. A switch takes its place.
+        !is_rebuilt && !job.is_some_and(|job| job.state == JobState::Succeeded)
+    } else {
+        // A pod that is running or gone may have made the new cluster, and then the old members must never start again.
+        let has_failed = !is_rebuilt && job.is_some_and(|job| matches!(job.state, JobState::Failed(_)));
+        !is_confirmed && (is_stopping || has_failed)
+    };
     let is_source_lost = recovery.member.is_some() && source.is_none();
     if is_withdrawn || is_source_lost || (is_stopping && situation.leader_view.is_some()) {
         return own_step(RecoveryStep::Cancel);
+    }
+    // The confirmation says that these members are off.
+    let unreachable = situation.pods().find(|(_, pod)| pod.is_deleting && Situation::is_unreachable(pod));
+    if let Some((slot, pod)) = unreachable.filter(|_| situation.replicas() == 0) {
+        return own_step(RecoveryStep::AbandonPod { slot, pod_uid: pod.uid.clone() });
     }
     if let Some(stop) = stop_members(situation, Activity::Recovering, "rebuild the cluster") {
         return stop;
@@ -124,6 +136,11 @@ pub(super) const fn is_usable(pvc: &ObservedPvc) -> bool {
     !pvc.is_deleting && !matches!(pvc.volume, VolumeState::Lost | VolumeState::OnGoneMachine(_))
 }
 
+/// Whether a pod has failed to prepare this PVC, or cannot run. The new cluster then does without that PVC, and retains its volume.
+pub(super) fn cannot_prepare(job: &ObservedJob, pvc: &ObservedPvc) -> bool {
+    job.claim_uid.as_ref() == Some(&pvc.uid) && (job.is_stranded || matches!(job.state, JobState::Failed(_)))
+}
+
 fn await_job(
     situation: &Situation<'_>,
     job: &ObservedJob,
@@ -131,25 +148,22 @@ fn await_job(
     pvc: &ObservedPvc,
     is_rebuilt: bool,
 ) -> ProposedAction {
-    let name = names::restore_job(situation.cluster());
+    let name = job.title(situation.cluster());
     let claim = names::claim(situation.cluster(), slot.0);
     let (guard, reason) = match &job.state {
         JobState::Succeeded => return own_step(RecoveryStep::RecordClaim { claim_uid: pvc.uid.clone() }),
+        _ if is_rebuilt && cannot_prepare(job, pvc) => {
+            let release = Step::DeleteClaim { slot, claim_uid: pvc.uid.clone(), keeps_volume: true };
+            return ProposedAction::step(Activity::Recovering, release);
+        }
         JobState::Running => (
             Guard::InFlight,
-            format!("Job {name} is preparing PVC {claim}; if that volume is lost, delete the PVC"),
+            format!("{name} is preparing PVC {claim}; if that volume is lost, delete the PVC"),
         ),
         JobState::Failed(why) => {
-            let otherwise = if is_rebuilt {
-                "If the old data in it is not needed, delete the PVC"
-            } else if situation.desired.is_standby() {
-                "If the primary was resumed, set spec.standby.promote.mode to Forced, or retire it and create this resource again"
-            } else {
-                "To start the old members again, remove spec.recovery.confirm"
-            };
             let reason = format!(
-                "Job {name} failed to prepare PVC {claim}: {why}. Check its pod's log, and that spec.image is 0.3.0 or \
-                 later; then delete the Job to retry. {otherwise}"
+                "{name} failed to prepare PVC {claim}: {why}. Keep that PVC. Check the log, and that spec.image is 0.3.0 or \
+                 later; then delete {name} to retry. To start the old members again, remove spec.recovery.confirm"
             );
             (Guard::RestoreFailed, reason)
         }

@@ -12,8 +12,8 @@ use crate::cluster::plan::{Decision, Guard, Situation, membership};
 const ID_DIGITS: usize = 10;
 
 /// A member that responds, and has data of the cluster.
-pub(in crate::cluster::plan) struct Survivor<'a> {
-    pub(in crate::cluster::plan) view: &'a ClusterView,
+pub(crate) struct Survivor<'a> {
+    pub(crate) view: &'a ClusterView,
     pub(in crate::cluster::plan) claim_uid: &'a str,
     pub(in crate::cluster::plan) last_log: LogPosition,
 }
@@ -45,7 +45,8 @@ pub(super) fn propose(situation: &Situation<'_>) -> Option<RecoveryStatus> {
                 let revision = backup.revision;
                 format!("HoldfastBackup {name} has revision {revision}; to use it instead, set spec.recovery.fromBackup")
             }));
-            (format!("{} {:?}", survivor.claim_uid, survivor.last_log), sentences)
+            // Its log can still grow, which only makes the loss smaller.
+            (survivor.claim_uid.to_owned(), sentences)
         }
         (None, None) => {
             let backup = newest?;
@@ -57,7 +58,17 @@ pub(super) fn propose(situation: &Situation<'_>) -> Option<RecoveryStatus> {
         }
     };
     sentences.extend(unused_data(situation));
-    sentences.push("All sessions end, and no lock is granted until their leases have run out".to_owned());
+    sentences.extend(situation.pods().filter_map(|(slot, pod)| {
+        let kube_node = Situation::unreachable_kube_node(pod)?;
+        let name = names::pod(situation.cluster(), slot.0);
+        Some(format!("{name} may still run on the unreachable Kubernetes node {kube_node}, so confirm only if that is off"))
+    }));
+    sentences.push(match super::quiet_seconds(situation.desired, &recovery) {
+        Some(seconds) => {
+            format!("All sessions end, and no lock is granted for {seconds} s, as spec.recovery sets")
+        }
+        None => "All sessions end, and no lock is granted until their leases have run out".to_owned(),
+    });
     recovery.message = sentences.join(". ");
     let outage = available.map(|condition| condition.last_transition_time.0);
     recovery.id = id_of(&format!("{cluster_id} {outage:?} {source}"));
@@ -65,7 +76,7 @@ pub(super) fn propose(situation: &Situation<'_>) -> Option<RecoveryStatus> {
 }
 
 /// Returns a short ID that YAML cannot take for a number.
-pub(in crate::cluster::plan) fn id_of(text: &str) -> String {
+pub(crate) fn id_of(text: &str) -> String {
     format!("r{}", &hex::encode(Sha256::digest(text))[..ID_DIGITS])
 }
 
@@ -82,10 +93,7 @@ fn is_quorum_lost(situation: &Situation<'_>) -> bool {
 }
 
 /// Returns the member with the newest log of those whose data outlasts a stop.
-pub(in crate::cluster::plan) fn newest_survivor<'a>(
-    situation: &Situation<'a>,
-    cluster_id: &str,
-) -> Option<Survivor<'a>> {
+pub(crate) fn newest_survivor<'a>(situation: &Situation<'a>, cluster_id: &str) -> Option<Survivor<'a>> {
     let survivors = situation.slots().filter_map(|(_, seen)| {
         let MemberResponse { cluster: view, last_log, .. } = seen.answer.as_ref()?;
         let pvc = seen.claim.as_ref().filter(|pvc| !pvc.is_deleting)?;

@@ -1,10 +1,12 @@
-//! The steps that only a recovery has.
+//! The steps that replace a cluster by another: those of a recovery, and of a switch of regions.
 
 use holdfast_crds::cluster::Intent;
 use holdfast_crds::names;
 
+use crate::cluster::desired::Desired;
 use crate::cluster::observed::{Observed, Slot};
 use crate::cluster::plan::IntentState;
+use crate::cluster::standby;
 
 /// A step of a recovery.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -14,12 +16,18 @@ pub enum RecoveryStep {
     Begin { id: String },
     /// Forget the recovery, so that the old members start again.
     Cancel,
-    /// Create the Job that prepares the PVC of a slot.
+    /// Create the pod that prepares the PVC of a slot.
     PrepareClaim { slot: Slot },
-    /// Record that the Job for this PVC has succeeded.
+    /// Record that this PVC is prepared.
     RecordClaim { claim_uid: String },
     /// Forget the old cluster, so that the new one is adopted.
     Finish,
+    /// Remove a pod whose Kubernetes node cannot confirm that it has ended.
+    AbandonPod { slot: Slot, pod_uid: String },
+    /// Make the standby in a slot the successor of this cluster.
+    Switch { slot: Slot, cluster_id: String },
+    /// Forget this cluster, which has handed over, so that its pods become standbys.
+    Demote { cluster_id: String },
 }
 
 impl RecoveryStep {
@@ -30,6 +38,9 @@ impl RecoveryStep {
             Self::PrepareClaim { .. } => "PrepareClaim",
             Self::RecordClaim { .. } => "RecordClaim",
             Self::Finish => "FinishRecovery",
+            Self::AbandonPod { .. } => "AbandonPod",
+            Self::Switch { .. } => "Switch",
+            Self::Demote { .. } => "Demote",
         }
     }
 
@@ -40,8 +51,17 @@ impl RecoveryStep {
             Self::PrepareClaim { slot } => {
                 format!("prepare PVC {} for the new cluster", names::claim(cluster, slot.0))
             }
-            Self::RecordClaim { .. } => format!("record the success of job {}", names::restore_job(cluster)),
+            Self::RecordClaim { .. } => "record that a PVC is prepared".to_owned(),
             Self::Finish => format!("start the recovered cluster {cluster}"),
+            Self::AbandonPod { slot, .. } => {
+                format!("remove pod {} from its unreachable Kubernetes node", names::pod(cluster, slot.0))
+            }
+            Self::Switch { slot, cluster_id } => {
+                format!("make {} the successor of cluster {cluster_id}", names::pod(cluster, slot.0))
+            }
+            Self::Demote { cluster_id } => {
+                format!("make the members of the replaced cluster {cluster_id} standbys")
+            }
         }
     }
 
@@ -51,15 +71,41 @@ impl RecoveryStep {
             Self::Begin { id } => intent.target = Some(id.clone()),
             Self::PrepareClaim { slot } => intent.slot = i32::try_from(slot.0).ok(),
             Self::RecordClaim { claim_uid } => intent.claim_uid = Some(claim_uid.clone()),
+            Self::AbandonPod { slot, pod_uid } => {
+                intent.slot = i32::try_from(slot.0).ok();
+                intent.pod_uid = Some(pod_uid.clone());
+            }
+            Self::Switch { slot, cluster_id } => {
+                intent.slot = i32::try_from(slot.0).ok();
+                intent.target = Some(cluster_id.clone());
+            }
+            Self::Demote { cluster_id } => intent.target = Some(cluster_id.clone()),
             Self::Cancel | Self::Finish => {}
         }
     }
 }
 
 /// Returns the state of an intent, if it is one of these steps.
-pub(in crate::cluster::plan) fn intent_state(intent: &Intent, observed: &Observed) -> Option<IntentState> {
+pub(in crate::cluster::plan) fn intent_state(
+    intent: &Intent,
+    desired: &Desired,
+    observed: &Observed,
+) -> Option<IntentState> {
     let running = observed.status.recovery.as_ref().filter(|recovery| recovery.stops_members());
     let is_done = match (intent.step.as_str(), running) {
+        ("AbandonPod", _) => {
+            let mut pods = observed.slots.values().filter_map(|seen| seen.pod.as_ref());
+            pods.all(|pod| Some(&pod.uid) != intent.pod_uid.as_ref())
+        }
+        ("Switch", _) => {
+            let mut replaced = observed.responses().flat_map(|response| &response.predecessors);
+            let is_done = replaced.any(|old| Some(&old.cluster_id) == intent.target.as_ref());
+            if !is_done && standby::due_promotion(desired, observed).is_none() {
+                return Some(IntentState::Void);
+            }
+            is_done
+        }
+        ("Demote", _) => observed.status.cluster_id != intent.target,
         ("BeginRecovery", Some(_)) | ("CancelRecovery" | "FinishRecovery", None) => true,
         ("CancelRecovery" | "FinishRecovery", Some(_)) => false,
         ("PrepareClaim", Some(_)) => observed.restore.is_some(),

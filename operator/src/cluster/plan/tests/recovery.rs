@@ -88,10 +88,23 @@ fn the_newest_survivor_is_chosen_and_a_silent_one_is_named() {
     let proposal = proposal(&mut model);
     assert_eq!(proposal.member.as_deref(), Some("prod-2"));
     assert!(proposal.message.contains("prod-3 does not respond, and may have newer data"), "{proposal:?}");
+    assert!(proposal.message.contains("node machine-3, so confirm only if that is off"), "{proposal:?}");
+}
 
-    // Its pod may still run, so nothing is rebuilt.
-    confirm(&mut model);
-    assert_eq!(guards(&model.run_for(20)), [Guard::MachineUnreachable]);
+#[test]
+fn a_recovery_needs_nothing_from_two_lost_zones() {
+    for survivor in 0..3 {
+        let mut model = ClusterModel::bootstrapped(3);
+        let old_id = model.status.cluster_id.clone();
+        (0..3).filter(|zone| *zone != survivor).for_each(|zone| model.kube_nodes[zone] = Some(model.now));
+        confirm(&mut model);
+        for _ in 0..30 {
+            if let Decision::Step(Step::DeleteClaim { keeps_volume, .. }) = model.run_for(1) {
+                assert!(keeps_volume);
+            }
+        }
+        assert_recovers(&mut model, old_id.as_deref());
+    }
 }
 
 #[test]

@@ -1,100 +1,158 @@
-//! Standbys never become a cluster by themselves, and a promotion waits for what its mode requires.
+//! Standbys never become a cluster by themselves, and a switch makes exactly one, whatever fails and whatever Git applies again.
 
-use holdfast_api::operating::StandbyView;
-use holdfast_crds::cluster::{PromoteMode, PromoteSpec, RecoveryStatus, StandbySpec};
+use holdfast_crds::cluster::{PromoteMode, PromoteSpec, RecoveryPhase, RecoveryStatus};
 
-use crate::cluster::desired::Desired;
-use crate::cluster::observed::{MemberResponse, Observed, Slot};
-use crate::cluster::plan::{Decision, RecoveryStep, Situation, Step, plan, recovery};
-use crate::cluster::standby::has_member_data;
-use crate::fixtures::{at, desired, observed};
+use super::guards;
+use crate::cluster::observed::{JobState, ObservedJob};
+use crate::cluster::plan::model::{ClusterModel, ReconcileEnd};
+use crate::cluster::plan::{Decision, Guard, RecoveryStep, Step};
 
-fn standby_spec(mode: Option<PromoteMode>) -> Desired {
-    let mut standby = StandbySpec::new(vec!["http://eu:7700".to_owned()]);
-    standby.replicas = 2;
-    standby.promote = mode.map(PromoteSpec::new);
-    let mut desired = desired(|spec| spec.standby = Some(standby));
-    desired.identity.generation = 2;
-    desired
+fn promote(model: &mut ClusterModel, mode: PromoteMode, names_primary: bool) {
+    let mut promotion = PromoteSpec::new(mode);
+    promotion.cluster_id = names_primary.then(|| model.other.as_ref().unwrap().cluster_id.clone());
+    model.other.as_mut().unwrap().is_down |= mode == PromoteMode::Forced;
+    model.desired.standby.as_mut().unwrap().promote = Some(promotion);
 }
 
-/// Two standbys that follow. That in slot 1 is ahead.
-fn following(desired: &Desired) -> Observed {
-    let mut observed = observed(desired, 2);
-    observed.status.cluster_id = None;
-    observed.stateful_set.as_mut().unwrap().cluster_id = None;
-    for (slot, seen) in &mut observed.slots {
-        seen.claim.as_mut().unwrap().cluster_id = None;
-        let answer = seen.answer.as_mut().unwrap();
-        answer.cluster.members.clear();
-        answer.cluster.leader = None;
-        answer.cluster.revision = 10 + u64::from(slot.0);
-        answer.standby.insert(StandbyView::default()).complete_as_of =
-            Some("2027-01-01T00:00:00.000Z".to_owned());
-    }
-    observed
+fn count(steps: &[String], name: &str) -> usize {
+    steps.iter().filter(|step| step.starts_with(name)).count()
 }
 
-fn answer(observed: &mut Observed, slot: u32) -> &mut MemberResponse {
-    observed.slots.get_mut(&Slot(slot)).unwrap().answer.as_mut().unwrap()
+#[track_caller]
+fn assert_active(model: &mut ClusterModel) {
+    model.settle();
+    assert_eq!(model.violations, [""; 0], "{}", model.summary());
+    assert_eq!(model.status.cluster_id, model.other.as_ref().unwrap().successor.clone().map(|(id, _)| id));
+    assert_eq!(model.status.recovery.as_ref().unwrap().phase, RecoveryPhase::Completed);
+    assert_eq!(model.membership().unwrap().voters.len(), 3);
 }
 
-/// Returns the recovery that begins now, or the reason to wait.
-fn promotion(desired: &Desired, observed: &Observed, seconds: i64) -> Result<RecoveryStatus, String> {
-    match plan(desired, observed, at(seconds)).decision {
-        Decision::Step(Step::Recover(RecoveryStep::Begin { .. })) => {
-            Ok(recovery::status(&Situation::new(desired, observed, at(seconds))).unwrap())
-        }
-        Decision::Hold(hold) => Err(hold.reasons[0].reason.clone()),
-        other @ (Decision::Step(_) | Decision::Done) => panic!("{other:?}"),
-    }
-}
-
-#[test]
-fn standbys_are_neither_bootstrapped_nor_adopted_and_a_promotion_restarts_none() {
-    let desired = standby_spec(None);
-    let mut observed = following(&desired);
-    assert_eq!(plan(&desired, &observed, at(100)).decision, Decision::Done);
-    assert!(!has_member_data(&observed));
-    assert_eq!(desired.spec_hash, standby_spec(Some(PromoteMode::Planned)).spec_hash);
-
-    answer(&mut observed, 0).standby = None;
-    assert!(has_member_data(&observed), "a promoted cluster whose status was lost would follow again");
-
-    observed.slots.clear();
-    observed.stateful_set = None;
-    assert_eq!(
-        plan(&desired, &observed, at(100)).decision,
-        Decision::Step(Step::CreateStatefulSet { replicas: 2 })
+#[track_caller]
+fn assert_follows(model: &mut ClusterModel) {
+    model.settle();
+    assert_eq!(model.violations, [""; 0], "{}", model.summary());
+    let primary = model.other.as_ref().unwrap();
+    assert_eq!((&model.status.cluster_id, &primary.successor), (&None, &None));
+    assert!(
+        model
+            .pvcs
+            .values()
+            .all(|pvc| pvc.disk.is_standby && pvc.disk.cluster_id.as_ref() == Some(&primary.cluster_id))
     );
 }
 
 #[test]
-fn a_planned_promotion_needs_a_recent_report_of_the_retirement() {
-    let desired = standby_spec(Some(PromoteMode::Planned));
-    let mut observed = following(&desired);
-    assert!(promotion(&desired, &observed, 100).unwrap_err().contains("not retired"));
-
-    answer(&mut observed, 1).is_retired = true;
-    let recovery = promotion(&desired, &observed, 100).unwrap();
-    assert_eq!((recovery.member.as_deref(), recovery.switchover), (Some("prod-1"), true));
-
-    answer(&mut observed, 1).standby.as_mut().unwrap().lag_ms = 10_000;
-    assert!(promotion(&desired, &observed, 100).unwrap_err().contains("Forced"));
+fn a_switch_restarts_no_pod_and_deletes_no_pvc_that_a_voter_needs() {
+    for (standbys, mode) in [1, 2, 3, 5]
+        .into_iter()
+        .flat_map(|count| [(count, PromoteMode::Planned), (count, PromoteMode::Forced)])
+    {
+        let mut model = ClusterModel::of_standbys(standbys);
+        assert_follows(&mut model);
+        promote(&mut model, mode, false);
+        let steps = model.settle();
+        assert_active(&mut model);
+        let surplus = usize::try_from(standbys - 3).unwrap_or(0);
+        assert_eq!(
+            ["Switch", "DeletePod", "DeleteClaim"].map(|name| count(&steps, name)),
+            [1, 0, surplus],
+            "{steps:#?}"
+        );
+    }
 }
 
 #[test]
-fn a_forced_promotion_waits_only_for_a_starting_pod_and_says_what_is_lost() {
-    let mut desired = standby_spec(Some(PromoteMode::Forced));
-    let mut observed = following(&desired);
-    observed.slots.get_mut(&Slot(1)).unwrap().answer = None;
-    answer(&mut observed, 0).standby.as_mut().unwrap().cause = Some("unreachable".to_owned());
-    assert!(promotion(&desired, &observed, 30).unwrap_err().contains("prod-1 is starting"));
+fn a_promotion_that_stays_in_the_spec_is_not_repeated_after_the_switch_back() {
+    for names_primary in [false, true] {
+        let mut model = ClusterModel::of_standbys(3);
+        promote(&mut model, PromoteMode::Planned, names_primary);
+        assert_active(&mut model);
+        model.hand_over();
+        assert_follows(&mut model);
 
-    let recovery = promotion(&desired, &observed, 100).unwrap();
-    assert_eq!((recovery.member.as_deref(), recovery.switchover), (Some("prod-0"), false));
-    assert!(recovery.message.contains("after 2027-01-01T00:00:00.000Z may be lost"), "{}", recovery.message);
+        promote(&mut model, PromoteMode::Planned, true);
+        assert_active(&mut model);
+        assert_eq!(count(&model.steps, "DeleteClaim"), 0);
+    }
+}
 
-    desired.identity.generation = 1;
-    assert!(promotion(&desired, &observed, 100).unwrap_err().contains("set at creation"));
+#[test]
+fn an_outage_of_any_pod_or_a_lost_status_at_any_step_leaves_one_cluster() {
+    for mode in [PromoteMode::Planned, PromoteMode::Forced] {
+        for (steps, fault) in (0..14).flat_map(|steps| (0..7).map(move |fault| (steps, fault))) {
+            let mut model = ClusterModel::of_standbys(3);
+            promote(&mut model, mode, true);
+            for _ in 0..steps {
+                model.reconcile(ReconcileEnd::CrashesAfterIntent);
+                model.run_for(1);
+            }
+            match fault {
+                0..3 => model.kube_nodes[fault] = Some(model.now),
+                3..6 => model.pods.values_mut().nth(fault - 3).unwrap().is_deleting = true,
+                _ => model.status = holdfast_crds::HoldfastClusterStatus::default(),
+            }
+            model.run_for(20);
+            model.kube_nodes.fill(None);
+            model.settle();
+            assert_eq!(model.violations, [""; 0], "{mode:?} {steps} {fault}: {}", model.summary());
+            assert_eq!((count(&model.steps, "Switch"), model.membership().unwrap().voters.len()), (1, 3));
+        }
+    }
+}
+
+#[test]
+fn a_planned_switch_waits_for_its_primary_and_a_forced_one_for_a_starting_pod() {
+    let mut model = ClusterModel::of_standbys(2);
+    model.other.as_mut().unwrap().is_down = true;
+    promote(&mut model, PromoteMode::Planned, true);
+    model.run_for(20);
+    assert_eq!((&model.status.recovery, &model.status.cluster_id), (&None, &None));
+
+    model.pods.remove(&1);
+    promote(&mut model, PromoteMode::Forced, true);
+    assert_eq!(guards(&model.run_for(1)), [Guard::CatchingUp]);
+    assert_active(&mut model);
+    let message = model.status.recovery.unwrap().message;
+    assert!(message.contains("after 2027-01-01T00:00:00.000Z may be lost"), "{message}");
+}
+
+#[test]
+fn a_resource_that_is_created_with_a_promotion_waits() {
+    let mut model = ClusterModel::of_standbys(1);
+    model.desired.identity.generation = 1;
+    promote(&mut model, PromoteMode::Forced, true);
+    assert_eq!(guards(&model.run_for(5)), [Guard::InvalidSpec]);
+}
+
+#[test]
+fn a_promotion_of_the_released_operator_gives_way_to_a_switch_unless_its_job_has_succeeded() {
+    let mut model = ClusterModel::of_standbys(1);
+    promote(&mut model, PromoteMode::Planned, false);
+    let claim_uid = Some(model.pvcs[&0].uid.clone());
+    let recovery = model.status.recovery.insert(RecoveryStatus::default());
+    recovery.phase = RecoveryPhase::Rebuilding;
+    recovery.member = Some("prod-0".to_owned());
+    recovery.claim_uid.clone_from(&claim_uid);
+    model.set.as_mut().unwrap().replicas = 0;
+    model.pods.clear();
+    let job = ObservedJob {
+        uid: "job".to_owned(),
+        state: JobState::Running,
+        obstacle: None,
+        claim_uid,
+        slot: None,
+        is_stranded: false,
+    };
+
+    let mut succeeded = model.clone();
+    succeeded.restore = Some(ObservedJob { state: JobState::Succeeded, ..job.clone() });
+    let decision = succeeded.reconcile(ReconcileEnd::CrashesAfterIntent);
+    assert!(
+        matches!(decision, Decision::Step(Step::Recover(RecoveryStep::RecordClaim { .. }))),
+        "{decision:?}"
+    );
+
+    model.restore = Some(job);
+    assert_eq!(model.run_for(1), Decision::Step(Step::Recover(RecoveryStep::Cancel)));
+    assert_active(&mut model);
 }

@@ -1,0 +1,113 @@
+//! The steps of a switch of regions.
+
+use holdfast_api::client::Client;
+use holdfast_api::succession::JoinRequest;
+use holdfast_crds::HoldfastClusterStatus;
+use holdfast_crds::cluster::{PromoteMode, RecoveryPhase, RecoveryStatus, StandbyStatus};
+use jiff::Timestamp;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+
+use super::bootstrap::status;
+use super::membership::{client, outcome};
+use super::recovery::{remove_cluster_id, without_cluster};
+use super::{StepContext, StepError, StepOutcome, write_status};
+use crate::cluster::observed::{Observed, Slot};
+use crate::cluster::plan::recovery::proposal::id_of;
+use crate::cluster::standby::{self, call};
+use crate::kubernetes::now;
+use crate::members::admin_token;
+
+/// Calls a standby. The status names it first, so that an operator that does not get the response calls no other.
+pub(super) async fn switch(
+    context: StepContext<'_>,
+    slot: Slot,
+    primary: &str,
+) -> Result<StepOutcome, StepError> {
+    let StepContext { kube, desired, cluster, observation, .. } = context;
+    let promotion = desired.promotion().ok_or(StepError::Stale("spec.standby.promote is no longer set"))?;
+    let mut request = match call::request(kube, desired, promotion, primary).await? {
+        Ok(request) => request,
+        Err(blocked) => return Ok(StepOutcome::Blocked(blocked)),
+    };
+    let standby = client(context, slot)?.with_attempt_timeout(call::TIMEOUT).with_deadline(call::TIMEOUT);
+    let mut cluster = cluster.clone();
+    let earlier = status(context);
+    if !earlier.recovery.as_ref().is_some_and(|recovery| recovery.phase == RecoveryPhase::Starting) {
+        request.dry_run = true;
+        if let Err(error) = standby.switch_over(&request).await {
+            return Ok(StepOutcome::Blocked(call::refusal(&error)));
+        }
+        let next = begun(&observation.observed, slot, promotion.mode, now());
+        cluster =
+            write_status(kube, &cluster, next.ok_or(StepError::Stale("the standby no longer responds"))?)
+                .await?;
+    }
+
+    request.dry_run = false;
+    match standby.switch_over(&request).await {
+        Ok(_) => Ok(StepOutcome::Done),
+        Err(error) => {
+            if call::is_refusal(&error) {
+                write_status(kube, &cluster, HoldfastClusterStatus { recovery: None, ..earlier }).await?;
+            }
+            Ok(StepOutcome::Blocked(call::refusal(&error)))
+        }
+    }
+}
+
+/// Returns the status once the standby in a slot is about to be called.
+pub(in crate::cluster) fn begun(
+    observed: &Observed,
+    slot: Slot,
+    mode: PromoteMode,
+    now: Timestamp,
+) -> Option<HoldfastClusterStatus> {
+    let chosen = standby::all(observed).find(|standby| standby.slot == slot)?;
+    let mut recovery = RecoveryStatus::default();
+    recovery.phase = RecoveryPhase::Starting;
+    recovery.started = Some(Time(now));
+    recovery.cluster_id = chosen.view.cluster_id.clone()?;
+    recovery.member = Some(chosen.view.name.clone());
+    recovery.claim_uid = Some(observed.slots.get(&slot)?.claim.as_ref()?.uid.clone());
+    recovery.switchover = mode == PromoteMode::Planned;
+    recovery.id = id_of(&format!("{} {:?} {mode:?}", recovery.cluster_id, recovery.claim_uid));
+    let loss = match &chosen.progress.complete_as_of {
+        _ if recovery.switchover => "Nothing is lost, and sessions and locks are kept".to_owned(),
+        Some(time) => format!("Writes that were acknowledged after {time} may be lost. All sessions end"),
+        None => "It had never caught up, so later writes are lost. All sessions end".to_owned(),
+    };
+    let view = chosen.view;
+    recovery.message =
+        format!("Promotes {}, which has revision {} or a later one. {loss}", view.name, view.revision);
+    let mut status = HoldfastClusterStatus { recovery: Some(recovery), ..observed.status.clone() };
+    // The primary may have been resumed since the standbys last saw it.
+    status.conditions.retain(|condition| condition.type_ != standby::PRIMARY_RETIRED);
+    Some(status)
+}
+
+pub(super) async fn demote(context: StepContext<'_>, cluster_id: &str) -> Result<StepOutcome, StepError> {
+    remove_cluster_id(context).await?;
+    write_status(context.kube, context.cluster, demoted(status(context), cluster_id)).await?;
+    Ok(StepOutcome::Done)
+}
+
+/// Returns the status of a resource whose cluster has handed over.
+pub(in crate::cluster) fn demoted(status: HoldfastClusterStatus, cluster_id: &str) -> HoldfastClusterStatus {
+    let mut status = without_cluster(status);
+    status.standby.insert(StandbyStatus::default()).former_cluster_id = Some(cluster_id.to_owned());
+    status.conditions.retain(|condition| condition.type_ != standby::PRIMARY_RETIRED);
+    status
+}
+
+/// Makes a standby follow its promoted sibling, and then wait to be added.
+pub(super) async fn prepare_to_join(
+    context: StepContext<'_>,
+    standby: &Client,
+) -> Result<StepOutcome, StepError> {
+    let leader =
+        context.observation.observed.led().ok_or(StepError::Stale("the cluster no longer has a leader"))?;
+    let mut request = JoinRequest::new(leader.cluster_id.clone().unwrap_or_default());
+    request.api = Some(leader.this_node.api.clone());
+    request.token = context.observation.keys.as_ref().and_then(admin_token);
+    outcome("prepare a standby to join", standby.prepare_to_join(&request).await)
+}

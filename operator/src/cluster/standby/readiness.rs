@@ -1,0 +1,86 @@
+//! The condition `SwitchReady`: whether a planned switch would work now. It is the result of a dry run on the best standby.
+
+use std::time::{Duration, Instant};
+
+use holdfast_api::succession::SwitchoverRequest;
+use jiff::Timestamp;
+
+use super::{call, due_promotion, most_advanced};
+use crate::cluster::desired::Desired;
+use crate::cluster::observe::Observation;
+use crate::condition::{ConditionStatus, ConditionValue, set_condition};
+
+const CONDITION: &str = "SwitchReady";
+/// The shortest interval between dry runs. Each is in the audit logs of both regions.
+const PERIOD: Duration = Duration::from_secs(20);
+/// The timeout of a dry run.
+const TIMEOUT: Duration = Duration::from_secs(8);
+
+/// The last dry run.
+#[derive(Debug, Clone)]
+pub(crate) struct Rehearsal {
+    at: Instant,
+    /// The generation of the spec, and the followed cluster.
+    of: (i64, Option<String>),
+    result: ConditionValue,
+}
+
+fn not_ready(reason: &'static str, message: String) -> ConditionValue {
+    ConditionValue { status: ConditionStatus::False, reason: reason.into(), message }
+}
+
+/// Sets the condition of a standby, and removes it from any other cluster. Returns the dry run that it is from.
+pub(in crate::cluster) async fn rehearse(
+    desired: &Desired,
+    observation: &mut Observation,
+    last: Option<Rehearsal>,
+    now: Timestamp,
+) -> Option<Rehearsal> {
+    if !desired.is_standby() {
+        observation.observed.status.conditions.retain(|condition| condition.type_ != CONDITION);
+        return None;
+    }
+    // The step itself runs the checks, and must not wait for these.
+    if due_promotion(desired, &observation.observed).is_some() {
+        return None;
+    }
+    let rehearsal = dry_run(desired, observation, last).await;
+    let not_following = || {
+        not_ready("NotFollowing", "no standby follows the primary; see the condition Following".to_owned())
+    };
+    let result = rehearsal.as_ref().map_or_else(not_following, |rehearsal| rehearsal.result.clone());
+    let conditions = &mut observation.observed.status.conditions;
+    set_condition(conditions, CONDITION, result, Some(desired.identity.generation), now);
+    rehearsal
+}
+
+async fn dry_run(desired: &Desired, observation: &Observation, last: Option<Rehearsal>) -> Option<Rehearsal> {
+    let best = most_advanced(&observation.observed).filter(super::Standby::follows)?;
+    let of = (desired.identity.generation, best.view.cluster_id.clone());
+    if let Some(last) = last.filter(|last| last.of == of && last.at.elapsed() < PERIOD) {
+        return Some(last);
+    }
+    let address = observation.observed.slots.get(&best.slot)?.pod.as_ref()?.ip.as_deref()?;
+    let client =
+        observation.members.client(address).ok()?.with_attempt_timeout(TIMEOUT).with_deadline(TIMEOUT);
+    let mut request = SwitchoverRequest::default();
+    request.dry_run = true;
+    let result = match client.switch_over(&request).await {
+        Ok(response) => {
+            let mut checks = response.value.checks;
+            if desired.security.is_some() && desired.pods.region_issuer.is_none() {
+                checks.push(
+                    "identities: without spec.standby.issuer, the primary's pods lose their access"
+                        .to_owned(),
+                );
+            }
+            ConditionValue {
+                status: ConditionStatus::True,
+                reason: "ChecksPass".into(),
+                message: checks.join("; "),
+            }
+        }
+        Err(error) => not_ready("CheckFails", call::refusal(&error).reason),
+    };
+    Some(Rehearsal { at: Instant::now(), of, result })
+}
