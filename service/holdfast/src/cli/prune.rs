@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use clap::Args;
 use holdfast_cli::output;
 use holdfast_node::data_refused;
-use holdfast_runtime::exit::{ExitReason, Fatal};
-use holdfast_storage::data_dir::kept_data;
+use holdfast_runtime::exit::Fatal;
+use holdfast_storage::data_dir::{delete_kept, kept_data};
 
 /// The flags of `holdfast prune`.
 #[derive(Debug, Args)]
@@ -35,9 +35,7 @@ pub(super) fn run(args: &PruneArgs) -> Result<(), Fatal> {
         );
     }
     for path in kept {
-        let failed =
-            |error| Fatal::new(ExitReason::Refused, format!("cannot delete {}: {error}", path.display()));
-        std::fs::remove_dir_all(&path).map_err(failed)?;
+        delete_kept(&path).map_err(|error| data_refused(&error))?;
         output::line(&format!("deleted   {}", path.display()))?;
     }
     Ok(())

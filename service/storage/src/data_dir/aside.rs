@@ -49,16 +49,30 @@ pub fn set_aside(root: &Path) -> Result<PathBuf, OpenError> {
 /// # Errors
 /// When the directory or its parent cannot be read.
 pub fn kept_data(root: &Path) -> Result<Vec<PathBuf>, OpenError> {
-    let root = fs::canonicalize(root).map_err(|source| io_error("resolve", root, source))?;
+    // The directory is absent after it was set aside.
+    let resolved = fs::canonicalize(root).or_else(|_| std::path::absolute(root));
+    let root = resolved.map_err(|source| io_error("resolve", root, source))?;
     let beside = format!("{}.{KEPT}", root.file_name().unwrap_or_default().display());
     let mut kept = Vec::new();
     for (dir, prefix) in [(root.parent().unwrap_or(&root), beside.as_str()), (root.as_path(), KEPT)] {
+        if dir == root && !root.exists() {
+            continue;
+        }
         let is_kept =
             |name: &String| name.strip_prefix(prefix).is_some_and(|number| number.parse::<u64>().is_ok());
         kept.extend(super::names_in(dir)?.into_iter().filter(is_kept).map(|name| dir.join(name)));
     }
     kept.sort();
     Ok(kept)
+}
+
+/// Deletes one of those folders.
+///
+/// # Errors
+/// [`OpenError::InUse`] if a node runs on it, or when it cannot be deleted.
+pub fn delete_kept(path: &Path) -> Result<(), OpenError> {
+    let _lock = lock(path)?;
+    fs::remove_dir_all(path).map_err(|source| io_error("delete", path, source))
 }
 
 impl DataDir {
@@ -226,6 +240,13 @@ mod tests {
         let kept = super::kept_data(root.path()).unwrap();
         assert!(kept.iter().all(|path| path.to_string_lossy().contains("before-restore-")), "{kept:?}");
         assert!(kept.iter().any(|path| path.ends_with("before-restore-2")), "{kept:?}");
+
+        let in_use = open(&kept[0]);
+        assert!(matches!(super::delete_kept(&kept[0]), Err(super::OpenError::InUse { .. })));
+        drop(in_use);
+        super::delete_kept(&kept[0]).unwrap();
+        assert_eq!(super::kept_data(root.path()).unwrap(), kept[1..]);
+        assert!(super::kept_data(&root.path().join("absent")).unwrap().is_empty());
     }
 
     #[test]

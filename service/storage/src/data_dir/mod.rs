@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-pub use aside::{kept_data, set_aside};
+pub use aside::{delete_kept, kept_data, set_aside};
 use bytes::Bytes;
 use holdfast_core::NodeId;
 use parking_lot::Mutex;
