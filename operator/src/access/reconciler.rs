@@ -223,7 +223,8 @@ impl AccessReconciler {
         problems: &mut Vec<String>,
     ) -> Result<Requeue, CallError> {
         let Ok(client) = service_client(&self.context.kube, cluster).await else { return Ok(Requeue::Soon) };
-        let Ok(policy) = apply::read_records(&client.with_deadline(CALL_DEADLINE)).await else {
+        let Ok(policy) = apply::read_records(&client.with_deadline(CALL_DEADLINE).with_stale_reads()).await
+        else {
             return Ok(Requeue::Soon);
         };
         maps.began_open = records_open_past(&policy);

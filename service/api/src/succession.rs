@@ -17,7 +17,7 @@ pub struct PredecessorView {
     /// Whether a copy of it was restored, which does not retire it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub restored: bool,
-    /// Whether the responding node knows that it is retired: it has handed over, or has confirmed that since the node's start.
+    /// Whether the responding node knows that it is retired: it has a successor, or has confirmed that since the node's start.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub retired: bool,
 }

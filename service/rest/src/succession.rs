@@ -50,7 +50,7 @@ pub(crate) async fn hand_over(State(app): State<Arc<App>>, request: Request) -> 
 pub(crate) async fn replaced(State(app): State<Arc<App>>, request: Request) -> Result<Response, ApiError> {
     let (context, body) = Context::without_query(request)?;
     let (notice, _) = request::json::<ReplacedNotice>(&context, body).await?;
-    Ok(ok(&app.service.accept_replacement(&context.caller, &notice).await?))
+    Ok(ok(&app.service.accept_replacement(&context.caller, &notice).await))
 }
 
 /// `POST /v1/cluster/switchover`: make this standby the successor of its primary.

@@ -205,6 +205,19 @@ pub struct SnapshotQuery {
     pub consistency: Option<Consistency>,
 }
 
+/// Query parameters for a list of policy records.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(utoipa::IntoParams))]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct RecordsQuery {
+    /// With `linearizable` (the default), the list has every change acknowledged before the request.
+    /// With `stale`, it has the node's own copy, which a standby serves too.
+    #[serde(default)]
+    #[cfg_attr(feature = "schema", param(inline))]
+    pub consistency: Option<Consistency>,
+}
+
 /// The initial content of an event stream.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]

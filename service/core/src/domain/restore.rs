@@ -59,6 +59,8 @@ pub enum RestoreKind {
     Recovery,
     /// The old cluster was retired, so the copy lacks nothing: sessions, events and rollouts stay too.
     Switchover,
+    /// A running standby takes over by force. It has enforced its policy until now, so all of that stays.
+    Takeover,
 }
 
 impl<T: Tables> Batch<'_, T> {

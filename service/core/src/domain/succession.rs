@@ -308,7 +308,7 @@ impl<T: Tables> Entry<'_, '_, T> {
                 source: Contact::default(),
             };
             let mut progress = RestoreProgress::default();
-            while self.restore_step(RestoreKind::Recovery, &lineage, &mut progress)? {
+            while self.restore_step(RestoreKind::Takeover, &lineage, &mut progress)? {
                 // No watch continues across the takeover.
                 self.events.clear();
             }

@@ -108,15 +108,23 @@ impl Service {
 impl AccessAdmin<'_> {
     /// Returns the policy, with every change that was acknowledged before this call.
     pub async fn policy(self) -> Result<Revised<Arc<Policy>>> {
-        self.read_policy("access").await
+        self.read_policy("access", false).await
     }
 
-    pub(super) async fn read_policy(self, resource: &'static str) -> Result<Revised<Arc<Policy>>> {
+    /// Returns this node's copy of the policy.
+    pub async fn stale_policy(self) -> Result<Revised<Arc<Policy>>> {
+        self.read_policy("access", true).await
+    }
+
+    pub(super) async fn read_policy(
+        self,
+        resource: &'static str,
+        is_stale: bool,
+    ) -> Result<Revised<Arc<Policy>>> {
         let Self { service, caller } = self;
         let audited = service.begin(caller, AccessRequest::Own(resource));
         let read = async {
-            // A standby lists its copy, as it enforces that.
-            if service.raft.is_standby() {
+            if is_stale {
                 service.check_has_state()?;
             } else {
                 service.catch_up(caller).await?;

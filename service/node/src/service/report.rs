@@ -138,7 +138,7 @@ impl AccessAdmin<'_> {
     /// # Errors
     /// The policy cannot be read. A member that does not respond is named in the report instead.
     pub async fn report(self) -> Result<Revised<Report>> {
-        let Revised { value: policy, revision } = self.read_policy("report").await?;
+        let Revised { value: policy, revision } = self.read_policy("report", false).await?;
         let service = self.service;
         let status = self.service.raft.status();
         let responses = status.membership.members.iter().map(|(node, member)| async move {

@@ -106,13 +106,13 @@ impl Service {
         &self,
         caller: &Caller,
         notice: &ReplacedNotice,
-    ) -> Result<Revised<ReplacedView>> {
+    ) -> Revised<ReplacedView> {
         let mut view = ReplacedView::default();
         let succession = Arc::clone(&self.lineage().succession);
         let is_outranked = succession.predecessors.iter().any(|old| old.cluster_id == notice.cluster_id)
             && Some(self.revision().as_u64()) < notice.outranked_below;
         let is_named = |own: &String| !self.raft.is_standby() && (*own == notice.cluster_id || is_outranked);
-        let Some(own) = self.cluster_id().filter(is_named) else { return Ok(self.revised(view)) };
+        let Some(own) = self.cluster_id().filter(is_named) else { return self.revised(view) };
 
         let holder =
             notice.secret.as_deref().and_then(|secret| self.holder_of(secret, &caller.authenticated));
@@ -125,11 +125,16 @@ impl Service {
                 let caller = Caller::new(holder, Arc::clone(&caller.permit));
                 let mut handover = HandoverRequest::new(own, notice.successor.clone());
                 handover.retire = true;
-                Box::pin(self.backup_reader(&caller).await?.hand_over(&handover)).await?;
+                let handed_over = async { self.backup_reader(&caller).await?.hand_over(&handover).await };
+                // The sender repeats its notice anyway.
+                if let Err(error) = Box::pin(handed_over).await {
+                    tracing::debug!(?error, "cannot retire this cluster yet");
+                    return self.revised(view);
+                }
             }
         }
         view.retired = view.needs_handover.is_none();
-        Ok(self.revised(view))
+        self.revised(view)
     }
 
     /// Returns the administrator whose standby has this secret, as the sender of an anonymous request.

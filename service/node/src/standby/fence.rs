@@ -110,6 +110,12 @@ impl Fence<'_> {
                 }
                 match client.notify_replaced(&notice).await {
                     Ok(Answer { value, .. }) if value.needs_handover.is_some() => break value.needs_handover,
+                    // It may have had no leader.
+                    Ok(Answer { value, cluster_id, .. })
+                        if !value.retired && cluster_id.as_ref() == Some(&self.old.cluster_id) =>
+                    {
+                        break None;
+                    }
                     Ok(Answer { value, cluster_id, .. }) => {
                         cluster_id.into_iter().filter(|_| value.retired).for_each(|id| self.note_retired(id));
                         value.successor_api.into_iter().for_each(|api| self.add_rival(api));
@@ -224,8 +230,8 @@ impl Fence<'_> {
             return;
         };
         let detail = printable(&format!(
-            "has replaced cluster {cluster_id}, but may not retire it, so both may grant the same locks; give the token in \
-             --standby-token-file the role admin there, or stop that cluster: {why}"
+            "has replaced cluster {cluster_id}, but may not retire it, so both may grant the same locks; run `holdfast cluster retire` \
+             there, or give this node its admin token and CA with --standby-token-file and --standby-ca-file: {why}"
         ));
         if progress.send_if_modified(|progress| progress.rivals.insert(place, detail.clone()).is_none()) {
             tracing::error!("this node {detail}");

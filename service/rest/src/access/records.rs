@@ -6,6 +6,7 @@ use axum::extract::{Path, Request, State};
 use axum::response::Response;
 use axum::routing::{MethodRouter, get};
 use holdfast_api::access::{RecordList, RecordWrite};
+use holdfast_api::query::{Consistency, RecordsQuery};
 use holdfast_api::{ErrorCode, path};
 use holdfast_node::service::{RecordChange, Revised};
 use http::StatusCode;
@@ -26,8 +27,14 @@ pub(super) fn routes<T: RecordJson>() -> [(String, MethodRouter<Arc<App>>); 2] {
 }
 
 async fn list<T: RecordJson>(State(app): State<Arc<App>>, request: Request) -> Result<Response, ApiError> {
-    let (context, _) = Context::without_query(request)?;
-    let Revised { value: policy, revision } = admin(&app, &context).await?.policy().await?;
+    let (context, _) = Context::split(request);
+    let query: RecordsQuery = crate::read::query(&context)?;
+    let admin = admin(&app, &context).await?;
+    let Revised { value: policy, revision } = if query.consistency == Some(Consistency::Stale) {
+        admin.stale_policy().await?
+    } else {
+        admin.policy().await?
+    };
     let items = policy.records(T::STORED_KIND).filter_map(|stored| T::from_record(&stored.record)).collect();
     Ok(respond::json(StatusCode::OK, &RecordList { items, revision: revision.as_u64() }, revision))
 }

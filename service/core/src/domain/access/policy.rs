@@ -146,6 +146,9 @@ impl<T: Tables> Entry<'_, '_, T> {
     /// Deletes a batch of the access that may have been withdrawn since a backup was taken, and that its source can supply
     /// again: static tokens, managed bindings and issuer keys. Returns whether more may be left.
     pub(crate) fn drop_restored_access(&mut self, kind: RestoreKind) -> bool {
+        if kind == RestoreKind::Takeover {
+            return false;
+        }
         let managed =
             self.policy.records(Kind::Binding).filter(|stored| !stored.record.managed_by.is_empty());
         let tokens = self.policy.records(Kind::Token).filter(|_| kind == RestoreKind::Backup);

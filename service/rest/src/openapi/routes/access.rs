@@ -6,6 +6,7 @@ use holdfast_api::access::{
     Token,
 };
 use holdfast_api::path;
+use holdfast_api::query::RecordsQuery;
 use serde_json::{Value, json};
 use utoipa::ToSchema;
 
@@ -41,7 +42,7 @@ fn record_routes<T: ToSchema>([list, get, put, delete]: [Route; 4], example: Val
         )
     };
     let routes = [
-        list.records_response::<T>(&example),
+        list.queries::<RecordsQuery>(&[]).records_response::<T>(&example),
         get.errors(&[ErrorCode::KeyNotFound]).response::<T>(
             200,
             "The record.",

@@ -217,10 +217,10 @@ pub(super) fn routes() -> Vec<Route> {
         Route::post("/v1/cluster/replaced", "notifyReplaced", "Notify a cluster that it is replaced")
             .about(
                 "The nodes of a successor send it. It retires the cluster that it names, if it has the secret of a standby that \
-                 has followed that cluster as an administrator. Any other cluster ignores it.",
+                 has followed that cluster as an administrator. Any other cluster ignores it. Repeat it until the response has \
+                 `retired`.",
             )
             .takes::<ReplacedNotice>(sent(&ReplacedNotice::new(CLUSTER_ID_EXAMPLE.to_owned(), SuccessorView::new("5b1d".to_owned(), node))))
-            .asks_the_leader()
             .response::<ReplacedView>(200, "What remains to do.", &[("nothing", "{}")]),
         Route::post("/v1/cluster/join", "prepareToJoin", "Make this standby wait to be added as a member")
             .about("It stops following and opens its peer port. It keeps its data, so `POST /v1/cluster/members` then copies nothing.")

@@ -33,7 +33,8 @@ async fn every_route_asks() -> Result<()> {
         let reply = plain.send_sample(&request).await?.rejected(403, "forbidden")?;
         ensure!(reply.text.contains(&anonymous.url) && reply.header("connection") == "close", "{reply}");
         let reply = anonymous.send_sample(&request).await?;
-        if !operation.path.starts_with("/v1/") {
+        // A successor's notice has its credential in its body.
+        if !operation.path.starts_with("/v1/") || operation.path == holdfast_api::path::CLUSTER_REPLACED {
             ensure!(reply.status < 400, "{}: {reply}", operation.name());
             continue;
         }

@@ -32,7 +32,8 @@ const ADMINISTRATIVE: &str = "addMember backUp bootstrap createNamespace deleteB
 const CONSTANT: [(Role, &str); 2] = [
     (
         Anonymous,
-        "getDescription getDescriptionPage getDescriptionPageFile getErrorPage listErrorPages toDescriptionPage toErrorPages",
+        "getDescription getDescriptionPage getDescriptionPageFile getErrorPage listErrorPages notifyReplaced \
+        toDescriptionPage toErrorPages",
     ),
     (Reader, "checkAccess getNamespace getRetention getSelf listNamespaces listReleases listSecretPrefixes"),
 ];

@@ -1,6 +1,7 @@
 //! A successor retires the cluster that it has replaced, also if the regions share no token and no CA.
 
 use std::process::Command;
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use holdfast_api::access::Binding;
@@ -167,7 +168,6 @@ async fn a_switch_takes_an_admin_token_from_its_request_and_replaces_only_the_na
     run(&admin, &["access", "binding", "rm", &regions.binding]).await?;
     let standby = regions.standby.admin()?;
     wait_caught_up(&standby).await?;
-    ensure!(!standby.list_records::<Binding>().await?.value.items.is_empty(), "a standby lists its policy");
 
     let mut request = SwitchoverRequest::default();
     let refusal = async |request: &SwitchoverRequest| {
@@ -182,4 +182,32 @@ async fn a_switch_takes_an_admin_token_from_its_request_and_replaces_only_the_na
         ensure!(standby.switch_over(&request).await?.value.predecessor.kept_sessions);
     }
     wait_ended(&regions.primary, 0).await
+}
+
+#[tokio::test]
+async fn a_forced_switch_keeps_the_bindings_of_a_controller_which_a_standby_lists_only_as_stale() -> Result<()>
+{
+    let mut regions = Regions::start().await?;
+    let binding = Binding {
+        name: "tenant".to_owned(),
+        role: "user".to_owned(),
+        subjects: vec!["sa:shop/*".to_owned()],
+        namespace: "shop".to_owned(),
+        managed_by: Some("operator".to_owned()),
+    };
+    regions.primary.admin()?.put_record(&binding).await?;
+    let standby = regions.standby.admin()?;
+    let stale = standby.with_stale_reads();
+    poll("the binding to arrive", TIMEOUT, async || match stale.list_records::<Binding>().await {
+        Ok(listed) if listed.value.items.contains(&binding) => Polled::Ready(()),
+        other => Polled::NotYet(format!("{other:?}")),
+    })
+    .await?;
+    let confirmed = standby.with_deadline(Duration::from_millis(300)).list_records::<Binding>().await;
+    ensure!(confirmed.is_err(), "a standby has passed its copy off as current");
+
+    regions.primary.node_mut(0).kill()?;
+    regions.administer_standby(&switchover(&regions.standby.endpoints(), &["--force"])).await?;
+    ensure!(standby.list_records::<Binding>().await?.value.items.contains(&binding));
+    Ok(())
 }
