@@ -452,10 +452,13 @@ pub struct Intent {
     /// - `DeleteClaim`: Delete the PVC of a removed or lost member.
     /// - `BeginRecovery`: Record that the proposed recovery is confirmed.
     /// - `CancelRecovery`: Give up a recovery that has not changed any data.
-    /// - `PrepareClaim`: Create the Job that rebuilds the cluster in a PVC, or moves its
-    ///   old data aside.
-    /// - `RecordClaim`: Record that this Job has succeeded.
+    /// - `PrepareClaim`: Create the member's pod with the command that rebuilds the cluster in
+    ///   its PVC, or moves its old data aside.
+    /// - `RecordClaim`: Record that this command has succeeded.
     /// - `FinishRecovery`: Remove the old cluster ID, so that the new cluster starts.
+    /// - `AbandonPod`: In a recovery, remove a pod whose Kubernetes node is unreachable.
+    /// - `Switch`: Make a standby the successor of its primary.
+    /// - `Demote`: Make the members of a cluster standbys of its planned successor.
     /// - `Release`: Remove the finalizer from the resource.
     pub step: String,
     /// Time at which the step started.

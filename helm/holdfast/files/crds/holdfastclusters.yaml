@@ -1072,8 +1072,8 @@ spec:
                 type: integer
               standby:
                 description: |-
-                  Makes this a standby of another cluster, until it is promoted. It can be set only at
-                  creation, and stays in the spec after the promotion.
+                  The cluster in another region. A resource that is created with it is a standby, and
+                  ignores `bootstrap`. It can be added to an active cluster, and cannot be removed.
                 nullable: true
                 properties:
                   caSecretRef:
@@ -1103,17 +1103,16 @@ spec:
                     maxItems: 16
                     minItems: 1
                     type: array
-                  plaintext:
-                    description: Follows a primary that is encrypted at rest without `spec.encryption`.
-                    type: boolean
-                  promote:
-                    description: Makes a new cluster from the most advanced standby.
+                  issuer:
+                    description: |-
+                      Trusts the ServiceAccounts of the other region's Kubernetes like those of the same
+                      name in this one, and adds `caSecretRef` to the CAs that pods get.
                     nullable: true
                     properties:
-                      adminTokenSecretRef:
+                      keysSecretRef:
                         description: |-
-                          Key of a Secret in the same namespace with an admin token of the primary. With it, a
-                          Job retires the primary as soon as that responds. Without it, you must do so.
+                          Key of a Secret in the same namespace with its `/openid/v1/jwks`. Without it, the
+                          members fetch the keys from the URL, which must then be public.
                         nullable: true
                         properties:
                           key:
@@ -1130,10 +1129,62 @@ spec:
                         - key
                         - name
                         type: object
+                      url:
+                        description: The `issuer` in its `/.well-known/openid-configuration`.
+                        maxLength: 200
+                        pattern: ^https://[^\s,=@?#]+$
+                        type: string
+                    required:
+                    - url
+                    type: object
+                  plaintext:
+                    description: Follows a primary that is encrypted at rest without `spec.encryption`.
+                    type: boolean
+                  promote:
+                    description: Makes the most advanced standby the successor of the primary.
+                    nullable: true
+                    properties:
+                      adminTokenSecretRef:
+                        description: |-
+                          Key of a Secret in the same namespace with an admin token of the primary. It is
+                          needed only if `tokenSecretRef` lacks that role. Without either, you must retire the
+                          primary yourself.
+                        nullable: true
+                        properties:
+                          key:
+                            description: Key in the object's data.
+                            maxLength: 253
+                            minLength: 1
+                            type: string
+                          name:
+                            description: Name of the object.
+                            maxLength: 253
+                            minLength: 1
+                            type: string
+                        required:
+                        - key
+                        - name
+                        type: object
+                      clusterId:
+                        description: |-
+                          ID of the primary to replace, from `status.standby.primaryClusterId`. The promotion
+                          applies to no other, so it may stay in the spec. Without it, it applies only if this
+                          resource was never active.
+                        maxLength: 128
+                        minLength: 1
+                        nullable: true
+                        type: string
+                      ignore:
+                        description: Checks whose failure does not stop the switch.
+                        items:
+                          pattern: ^(access|apis|primary|newest)$
+                          type: string
+                        maxItems: 4
+                        type: array
                       mode:
                         description: |-
-                          `Planned` waits until the primary is retired, loses nothing, and keeps sessions and
-                          locks. `Forced` does not wait: the primary must be stopped, or cut off from its clients.
+                          `Planned` retires the primary, loses nothing, and keeps sessions and locks.
+                          `Forced` is for a primary that no longer serves.
                         enum:
                         - Planned
                         - Forced
@@ -1166,7 +1217,7 @@ spec:
                   tokenSecretRef:
                     description: |-
                       Key of a Secret in the same namespace with a token of the primary that has the role
-                      `backup`.
+                      `admin`. The role `backup` is enough to follow.
                     nullable: true
                     properties:
                       key:
@@ -1186,9 +1237,6 @@ spec:
                 required:
                 - endpoints
                 type: object
-                x-kubernetes-validations:
-                - message: promote cannot be removed, and its mode can change only to Forced
-                  rule: '!has(oldSelf.promote) || (has(self.promote) && self.promote.mode in [oldSelf.promote.mode, ''Forced''])'
               storage:
                 default:
                   adoptExisting: false
@@ -1267,12 +1315,8 @@ spec:
             x-kubernetes-validations:
             - message: bootstrap is immutable
               rule: has(self.bootstrap) == has(oldSelf.bootstrap) && (!has(self.bootstrap) || self.bootstrap == oldSelf.bootstrap)
-            - message: encryption cannot be removed; restore a backup into a new cluster instead
-              rule: has(self.encryption) || !has(oldSelf.encryption)
-            - message: standby can be set only at creation, and cannot be removed
-              rule: has(self.standby) == has(oldSelf.standby)
-            - message: at most one of standby and bootstrap may be set
-              rule: '!has(self.standby) || !has(self.bootstrap)'
+            - message: standby cannot be removed
+              rule: has(self.standby) || !has(oldSelf.standby)
           status:
             default:
               observedGeneration: 0
@@ -1434,9 +1478,14 @@ spec:
 
                   `PrimaryRetired`: The primary can no longer grant locks. Only with `spec.standby`.
                   - `Retired` (True): It is retired.
-                  - `Retiring` (False): A Job retires it as soon as it responds.
-                  - `RetireFailed` (False): That Job has failed. Check its log, and delete it to retry.
+                  - `Retiring` (False): The members retire it as soon as it responds.
+                  - `RetireFailed` (False): The Job of an operator of 0.3.0 has failed to retire it.
                   - `NotRetired` (False): It is not known to be retired.
+
+                  `SwitchReady`: A planned switch to this standby would work now. Only on standbys.
+                  - `ChecksPass` (True): A dry run has passed within the last minute.
+                  - `CheckFails` (False): It has failed. The message gives the cause.
+                  - `NotFollowing` (False): No standby follows the primary.
 
                   `Encrypted`: All data is encrypted with the first key. Present only with
                   `spec.encryption`.
@@ -1654,10 +1703,13 @@ spec:
                       - `DeleteClaim`: Delete the PVC of a removed or lost member.
                       - `BeginRecovery`: Record that the proposed recovery is confirmed.
                       - `CancelRecovery`: Give up a recovery that has not changed any data.
-                      - `PrepareClaim`: Create the Job that rebuilds the cluster in a PVC, or moves its
-                        old data aside.
-                      - `RecordClaim`: Record that this Job has succeeded.
+                      - `PrepareClaim`: Create the member's pod with the command that rebuilds the cluster in
+                        its PVC, or moves its old data aside.
+                      - `RecordClaim`: Record that this command has succeeded.
                       - `FinishRecovery`: Remove the old cluster ID, so that the new cluster starts.
+                      - `AbandonPod`: In a recovery, remove a pod whose Kubernetes node is unreachable.
+                      - `Switch`: Make a standby the successor of its primary.
+                      - `Demote`: Make the members of a cluster standbys of its planned successor.
                       - `Release`: Remove the finalizer from the resource.
                     type: string
                   target:
@@ -1919,6 +1971,7 @@ spec:
                             - `Unreachable`: The operator reaches too few members to decide.
                             - `InFlight`: An election, a membership change or an earlier step has not
                               finished.
+                            - `SwitchRefused`: A check before the switch of `spec.standby.promote` fails.
                             - `QuorumMargin`: The step would leave too few healthy voters for a quorum.
                             - `VoterNotHealthy`: A voter is unhealthy or has no pod.
                             - `CatchingUp`: A member is starting or has not caught up with the Raft log.
@@ -2028,7 +2081,7 @@ spec:
                     default: Proposed
                     description: |-
                       `Proposed`: it waits for `spec.recovery.confirm`. `Stopping`: the old members
-                      are being stopped. `Rebuilding`: Jobs prepare the volumes. `Starting`: the new
+                      are being stopped. `Rebuilding`: their volumes are being prepared. `Starting`: the new
                       cluster starts. `Completed`: it has started.
                     enum:
                     - Proposed
@@ -2140,6 +2193,10 @@ spec:
                     format: date-time
                     nullable: true
                     type: string
+                  formerClusterId:
+                    description: ID of the cluster that this resource ran before it became a standby.
+                    nullable: true
+                    type: string
                   primaryClusterId:
                     default: ''
                     description: ID of the primary.
@@ -2170,6 +2227,8 @@ spec:
         title: HoldfastCluster
         type: object
         x-kubernetes-validations:
+        - message: encryption cannot be removed once a key is in use; restore a backup into a new cluster instead
+          rule: has(self.spec) && has(self.spec.encryption) || !has(oldSelf.status) || !has(oldSelf.status.encryption) || !has(oldSelf.status.encryption.keysInUse) || size(oldSelf.status.encryption.keysInUse) == 0
         - message: name must be at most 40 characters, so that derived pod names and labels fit
           rule: size(self.metadata.name) <= 40
         - message: 'name must be a valid Service name: it must start with a letter and contain no dots'

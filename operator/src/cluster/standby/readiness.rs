@@ -1,6 +1,6 @@
 //! The condition `SwitchReady`: whether a planned switch would work now. It is the result of a dry run on the best standby.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use holdfast_api::succession::SwitchoverRequest;
 use jiff::Timestamp;
@@ -19,7 +19,7 @@ const TIMEOUT: Duration = Duration::from_secs(8);
 /// The last dry run.
 #[derive(Debug, Clone)]
 pub(crate) struct Rehearsal {
-    at: Instant,
+    at: Timestamp,
     /// The generation of the spec, and the followed cluster.
     of: (i64, Option<String>),
     result: ConditionValue,
@@ -44,7 +44,7 @@ pub(in crate::cluster) async fn rehearse(
     if due_promotion(desired, &observation.observed).is_some() {
         return None;
     }
-    let rehearsal = dry_run(desired, observation, last).await;
+    let rehearsal = dry_run(desired, observation, last, now).await;
     let not_following = || {
         not_ready("NotFollowing", "no standby follows the primary; see the condition Following".to_owned())
     };
@@ -54,10 +54,17 @@ pub(in crate::cluster) async fn rehearse(
     rehearsal
 }
 
-async fn dry_run(desired: &Desired, observation: &Observation, last: Option<Rehearsal>) -> Option<Rehearsal> {
+async fn dry_run(
+    desired: &Desired,
+    observation: &Observation,
+    last: Option<Rehearsal>,
+    now: Timestamp,
+) -> Option<Rehearsal> {
     let best = most_advanced(&observation.observed).filter(super::Standby::follows)?;
     let of = (desired.identity.generation, best.view.cluster_id.clone());
-    if let Some(last) = last.filter(|last| last.of == of && last.at.elapsed() < PERIOD) {
+    if let Some(last) =
+        last.filter(|last| last.of == of && now.duration_since(last.at).unsigned_abs() < PERIOD)
+    {
         return Some(last);
     }
     let address = observation.observed.slots.get(&best.slot)?.pod.as_ref()?.ip.as_deref()?;
@@ -82,5 +89,5 @@ async fn dry_run(desired: &Desired, observation: &Observation, last: Option<Rehe
         }
         Err(error) => not_ready("CheckFails", call::refusal(&error).reason),
     };
-    Some(Rehearsal { at: Instant::now(), of, result })
+    Some(Rehearsal { at: now, of, result })
 }

@@ -225,12 +225,15 @@ fn phase(desired: &Desired, observed: &Observed, plan: &Plan) -> &'static str {
             return super::stalls::PODS_BLOCKED;
         }
     }
+    // It comes before the activity, because the pods of a replaced cluster never become ready.
+    if observed.is_retired() && !desired.is_hibernating {
+        return "Retired";
+    }
     if plan.activity != Activity::Idle {
         return plan.activity.name();
     }
     match (desired.is_hibernating, observed.led()) {
         (true, _) => "Hibernated",
-        (false, Some(_)) if observed.is_retired() => "Retired",
         (false, Some(_)) => "Running",
         (false, None) if desired.is_standby() => "Standby",
         (false, None) => "Unavailable",

@@ -172,6 +172,17 @@ fn a_lost_quorum_names_the_command_that_recovers_it() {
 }
 
 #[test]
+fn a_replaced_cluster_is_retired_although_its_pods_are_not_ready() {
+    let mut observed = observed(&desired(|_| {}), 3);
+    for seen in observed.slots.values_mut() {
+        seen.pod.as_mut().unwrap().is_ready = false;
+        seen.answer.as_mut().unwrap().is_retired = true;
+    }
+    let status = status(&observed, &blocked(Guard::VoterNotHealthy, Activity::Restarting), 10);
+    assert_eq!(status.phase.as_deref(), Some("Retired"));
+}
+
+#[test]
 fn a_hibernated_cluster_reports_no_quorum_loss() {
     let desired = desired(|spec| spec.hibernate = true);
     let mut observed = observed(&desired, 3);

@@ -86,6 +86,8 @@ impl ClusterModel {
         for slot in Vec::from_iter(self.running().map(|(slot, _)| slot)) {
             if self.successor_of(slot).is_some() {
                 self.assume_role(slot);
+                let fresh = NodeId(self.number());
+                self.pvcs.get_mut(&slot).unwrap().disk.node.get_or_insert(fresh);
             }
         }
         let entry = self.number();

@@ -26,7 +26,7 @@ pub enum RecoveryStep {
     AbandonPod { slot: Slot, pod_uid: String },
     /// Make the standby in a slot the successor of this cluster.
     Switch { slot: Slot, cluster_id: String },
-    /// Forget this cluster, which has handed over, so that its pods become standbys.
+    /// Forget this cluster, which has a planned successor, so that its pods become standbys.
     Demote { cluster_id: String },
 }
 
