@@ -142,6 +142,14 @@ fn described(mut schemas: Schemas) -> Map<String, Value> {
         "description": "Problems of the members that the responding node knows of. Absent if there are none.",
         "items": problem,
     });
+    schemas["ClusterView"]["properties"]["has_standbys"] = json!({
+        "type": "boolean",
+        "description": "Whether a standby has followed the cluster in the last week. Absent if none has.",
+    });
+    schemas["ClusterView"]["properties"]["zookeeper_plaintext"] = json!({
+        "type": "boolean",
+        "description": "Whether the responding node accepts ZooKeeper clients without TLS in a secure mode. Absent if it does not.",
+    });
     // The same holds for the versions in a history, which come with a `ChangeNote`.
     schemas["LockView"]["properties"]["hold"] = hold;
     schemas["ClaimRequest"]["properties"]["min_hold_ms"] = json!({
