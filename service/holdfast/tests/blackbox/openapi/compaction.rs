@@ -81,3 +81,15 @@ async fn every_route_rejects_a_compacted_revision() {
         gone.await.unwrap_or_else(|error| panic!("{}: {error:#}", operation.name()));
     }
 }
+
+#[tokio::test]
+async fn the_retention_of_the_cluster_can_be_set() -> anyhow::Result<()> {
+    let cluster = Cluster::start(1).await?;
+    let address = cluster.nodes()[0].addresses().api;
+    let set = raw_request("POST", "/v1/cluster/retention").json(&json!({ "versions": 200 }));
+    for request in [set, raw_request("GET", "/v1/cluster/retention")] {
+        let response = exchange(address, &request.bytes()).await?;
+        assert_eq!(response.expect(200).value()["versions"], 200);
+    }
+    Ok(())
+}
