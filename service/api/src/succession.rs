@@ -120,7 +120,7 @@ impl ReplacedNotice {
     }
 }
 
-/// What remains to do after a successor's notice.
+/// The response to a successor's notice.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
 #[non_exhaustive]

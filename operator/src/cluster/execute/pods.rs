@@ -26,18 +26,16 @@ pub(super) async fn delete(
     if pod.is_deleting {
         return Ok(StepOutcome::InProgress);
     }
-    let pods: Api<Pod> = context.api();
-    let name = names::pod(&context.desired.identity.name, slot.0);
     match way {
-        DeletionWay::Evict => evict(&pods, &name, uid).await,
-        // Never force the deletion: until the kubelet confirms it, the process may still run.
-        DeletionWay::Delete => {
-            delete_object(&pods, &name, uid, DeleteParams::default(), "delete the pod").await
+        DeletionWay::Evict => {
+            evict(&context.api(), &names::pod(&context.desired.identity.name, slot.0), uid).await
         }
+        // Never force the deletion: until the kubelet confirms it, the process may still run.
+        DeletionWay::Delete => remove(context, slot, uid, false).await,
     }
 }
 
-/// Deletes a pod in a recovery. If it `is_abandoned`, its name is free at once, although no kubelet has confirmed its end.
+/// Deletes a pod. If it `is_abandoned`, its name is free at once, although no kubelet has confirmed its end.
 pub(super) async fn remove(
     context: StepContext<'_>,
     slot: Slot,

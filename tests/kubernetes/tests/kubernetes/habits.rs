@@ -1,4 +1,4 @@
-//! What platforms do to a cluster: they provide its key through an init container, inject sidecars, and apply its manifest again.
+//! Common platform behaviour: a key from an init container, injected sidecars, and a manifest that is applied repeatedly.
 
 use std::cell::RefCell;
 use std::time::Duration;

@@ -35,7 +35,7 @@ struct Region {
     url: String,
 }
 
-/// What goes wrong during a switch.
+/// The fault that is injected during a switch.
 #[derive(Debug, Clone, Copy)]
 enum Trouble {
     OperatorsAreKilled,

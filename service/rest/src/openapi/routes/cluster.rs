@@ -221,7 +221,7 @@ pub(super) fn routes() -> Vec<Route> {
                  `retired`.",
             )
             .takes::<ReplacedNotice>(sent(&ReplacedNotice::new(CLUSTER_ID_EXAMPLE.to_owned(), SuccessorView::new("5b1d".to_owned(), node))))
-            .response::<ReplacedView>(200, "What remains to do.", &[("nothing", "{}")]),
+            .response::<ReplacedView>(200, "The result of the notice.", &[("nothing", "{}")]),
         Route::post("/v1/cluster/join", "prepareToJoin", "Make this standby wait to be added as a member")
             .about("It stops following and opens its peer port. It keeps its data, so `POST /v1/cluster/members` then copies nothing.")
             .administers()
