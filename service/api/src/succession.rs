@@ -191,7 +191,7 @@ open_enum! {
         Primary = "primary",
         /// Before a forced switch: no other standby has more of the primary's writes.
         Newest = "newest",
-        /// Before a forced switch: the standby's token may retire the primary when that returns.
+        /// Before a forced switch: the successor is known to have the right to retire the primary when that returns.
         Rights = "rights",
     }
 }

@@ -39,6 +39,8 @@ pub struct StandbyConfig {
     pub endpoints: Vec<String>,
     /// The credentials and TLS settings for them.
     pub client: ClientBuilder,
+    /// Whether those have a token.
+    pub has_token: bool,
     /// The file of the CAs in those settings.
     pub ca_file: Option<PathBuf>,
     /// The name that they expect in a certificate.
@@ -63,10 +65,10 @@ impl StandbyArgs {
         };
 
         let mut client = Client::builder(endpoints.iter().map(|url| url.trim()));
-        if let Some(path) = token_file {
+        if let Some(path) = &token_file {
             let unusable =
                 |error| ConfigError::invalid("standby-token-file", path.display(), format!("{error}"));
-            client = client.token_file(&path).map_err(unusable)?;
+            client = client.token_file(path).map_err(unusable)?;
         }
         let mut tls = None;
         if let Some(path) = &ca_file {
@@ -89,6 +91,7 @@ impl StandbyArgs {
         Ok(Some(StandbyConfig {
             endpoints: checked.endpoints().map(str::to_owned).collect(),
             client,
+            has_token: token_file.is_some(),
             ca_file,
             tls_name,
             allows_plaintext: self.standby_plaintext.or(file.standby_plaintext) == Some(true),

@@ -209,7 +209,7 @@ impl Service {
     ) -> Result<()> {
         let mut checks = Checks::of_own_node(self, config, &request.ignore);
         checks.has_no_rival(self, config).await;
-        checks.may_retire_primary(self);
+        checks.may_retire_primary(self, config);
         view.checks = checks.finish().map_err(refused)?;
 
         // No entry may arrive between this view of the state and the takeover.

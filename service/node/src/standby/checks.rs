@@ -127,11 +127,9 @@ impl<'a> Checks<'a> {
         self.add_overridable(SwitchCheck::Newest, listed(|it| it.is_ahead).map(describe));
     }
 
-    /// Adds whether this standby's token is an administrator's.
-    pub(crate) fn may_retire_primary(&mut self, service: &Service) {
-        let why = "the token in --standby-token-file lacks the role admin, so the primary may serve again when it returns; \
-                   keep it stopped, or put its admin token into that file";
-        self.add_overridable(SwitchCheck::Rights, lacks_role(service).then(|| why.to_owned()));
+    /// Adds whether the successor can retire the primary when that returns.
+    pub(crate) fn may_retire_primary(&mut self, service: &Service, config: &StandbyConfig) {
+        self.add_overridable(SwitchCheck::Rights, doubt_about_rights(service, config).map(str::to_owned));
     }
 
     /// Adds whether this standby can share snapshots with the members of the cluster that it follows.
@@ -166,11 +164,25 @@ impl<'a> Checks<'a> {
     }
 }
 
-/// Returns whether this standby is known not to be an administrator. The primary records the address of only such a standby.
-fn lacks_role(service: &Service) -> bool {
-    let standbys = &service.lineage().succession.standbys;
-    standbys.iter().any(|known| known.node == service.node_id && known.api.is_none())
-        && service.following.primary_token().is_none()
+/// Returns why the successor may be unable to retire the primary, unless that has granted the right or asks for none. Blocks briefly.
+fn doubt_about_rights(service: &Service, config: &StandbyConfig) -> Option<&'static str> {
+    if service.data.standby_marker().is_ok_and(|marker| marker.was_denied) {
+        return Some(
+            "the primary has rejected this standby's token, so it may serve again when it returns; keep it stopped, or put \
+             its admin token into --standby-token-file",
+        );
+    }
+    match service.lineage().succession.standbys.iter().find(|known| known.node == service.node_id) {
+        Some(known) if known.right.is_some() => None,
+        Some(_) => Some(
+            "the token in --standby-token-file lacks the role admin, so the primary may serve again when it returns; keep it \
+             stopped, or put its admin token into that file",
+        ),
+        None => config.has_token.then_some(
+            "the primary has not recorded this standby, as it does from cluster level 6 on, so only a token can retire it when it \
+             returns; keep it stopped, or keep the --standby-* flags of this node, with the token of an administrator",
+        ),
+    }
 }
 
 fn describe_refusal(error: &ClientError) -> String {

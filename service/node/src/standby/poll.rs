@@ -87,6 +87,9 @@ pub(crate) async fn follow(service: Arc<Service>) {
                 follower.redirect.take().unwrap_or_else(|| endpoints[turn % endpoints.len()].clone());
             turn += 1;
             if let Err(problem) = Box::pin(follower.follow_member(&config, &endpoint)).await {
+                if problem.cause == Problem::DENIED {
+                    follower.note_denial().await;
+                }
                 follower.report(&endpoint, problem);
                 sleep(RETRY_PERIOD.div_f64(endpoints.len() as f64)).await;
             }
@@ -118,6 +121,16 @@ impl Follower {
             tracing::warn!(endpoint, cause, detail, "cannot follow the primary");
         }
         self.service.following.report(Some(Problem { cause, detail: format!("{endpoint}: {detail}") }));
+    }
+
+    /// Records a denial, which the primary's outage would hide. The primary sends no entry after a revocation, so the state cannot
+    /// show it.
+    async fn note_denial(&mut self) {
+        if !self.marker.was_denied {
+            self.marker.was_denied = true;
+            self.marker.was_promoted = was_promoted(&self.service);
+            self.marker.was_denied = self.store_marker().await;
+        }
     }
 
     async fn act_on_state(&self) -> Result<(), Problem> {
@@ -289,7 +302,8 @@ impl Follower {
         });
         self.marker.complete_as_of = Some(time.as_millisecond());
         self.marker.was_promoted = false;
-        if self.stored_at.is_none_or(|stored| STORE_PERIOD <= stored.elapsed()) {
+        let was_denied = std::mem::take(&mut self.marker.was_denied);
+        if was_denied || self.stored_at.is_none_or(|stored| STORE_PERIOD <= stored.elapsed()) {
             self.stored_at = Some(Instant::now());
             // If this fails, the earlier time stays true.
             self.store_marker().await;

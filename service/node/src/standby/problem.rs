@@ -22,6 +22,8 @@ impl Display for Problem {
 }
 
 impl Problem {
+    pub(super) const DENIED: &str = "denied";
+
     pub(super) fn new(cause: &'static str, detail: impl Display) -> Self {
         // It can quote a response.
         Self { cause, detail: printable(&detail.to_string()) }
@@ -33,7 +35,7 @@ impl Problem {
                 Self::new("primary-too-old", "it does not serve standbys; upgrade it to 0.3.0 or later")
             }
             ClientError::Problem(problem) if matches!(problem.status(), 401 | 403) => Self::new(
-                "denied",
+                Self::DENIED,
                 format_args!("{error}; the token in --standby-token-file needs the role backup"),
             ),
             ClientError::Protocol { .. } => Self::invalid(error),

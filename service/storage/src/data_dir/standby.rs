@@ -27,6 +27,8 @@ pub struct StandbyMarker {
     pub follows_successor: bool,
     /// Whether a copy was promoted by force since it last found its primary serving.
     pub was_promoted: bool,
+    /// Whether the primary has rejected its token since then.
+    pub was_denied: bool,
     /// The Unix time in milliseconds before which the log has every acknowledged write of the primary.
     pub complete_as_of: Option<i64>,
 }
@@ -135,14 +137,15 @@ impl StandbyMarker {
             has_diverged: flags & 1 != 0,
             follows_successor: flags & 2 != 0,
             was_promoted: flags & 4 != 0,
+            was_denied: flags & 8 != 0,
             complete_as_of: time.map(i64::from_le_bytes),
         })
     }
 
     fn write(self, root: &Path) -> Result<(), OpenError> {
         let payload = |out: &mut Vec<u8>| {
-            let Self { has_diverged, follows_successor, was_promoted, .. } = self;
-            out.push(u8::from(has_diverged) | u8::from(follows_successor) << 1 | u8::from(was_promoted) << 2);
+            let flags = [self.has_diverged, self.follows_successor, self.was_promoted, self.was_denied];
+            out.push(flags.into_iter().enumerate().map(|(bit, is_set)| u8::from(is_set) << bit).sum());
             out.extend(self.complete_as_of.iter().flat_map(|time| time.to_le_bytes()));
         };
         write(root, STANDBY, &STANDBY_RECORD.seal(STANDBY.as_bytes(), payload))

@@ -13,8 +13,8 @@ use holdfast_tests::harness::{
 };
 
 use super::switchover::{check_returns_retired, following, switchover, wait_ended};
-use super::{flags, wait_caught_up};
-use crate::recovery::{TIMEOUT, check_value, client, cluster_id, put, run};
+use super::{flags, wait_caught_up, wait_cause};
+use crate::recovery::{TIMEOUT, check_value, client, cluster_id, put, refusal, run};
 
 /// A primary and its standby, each with its own CA and admin token.
 struct Regions {
@@ -27,8 +27,15 @@ struct Regions {
 
 impl Regions {
     async fn start() -> Result<Self> {
-        let primary = Cluster::start_secure(1, AccessMode::Enforced).await?;
-        primary.wait_policy_ready().await?;
+        Self::start_with(&[]).await
+    }
+
+    async fn start_with(primary_args: &[&str]) -> Result<Self> {
+        let args = primary_args.iter().map(|arg| (*arg).to_owned()).collect();
+        let options = NodeOptions { args, env: Vec::new() };
+        let security = Security::generate()?;
+        let primary =
+            Cluster::start_secured(&Binary::locate()?, 1, AccessMode::Enforced, &security, &options).await?;
         let scratch = Scratch::durable()?;
         let token_file = scratch.path().join("token");
         std::fs::write(&token_file, primary.create_token("standby").await?)?;
@@ -47,14 +54,25 @@ impl Regions {
         Ok(Self { primary, standby, binding, scratch })
     }
 
+    fn standby_shell(&self) -> Result<Shell> {
+        Ok(self.standby.shell()?.with_env("HOLDFAST_TOKEN", self.standby.security().admin_token()))
+    }
+
     async fn administer_standby(&self, args: &[&str]) -> Result<()> {
-        let shell = self.standby.shell()?.with_env("HOLDFAST_TOKEN", self.standby.security().admin_token());
-        run(&shell, args).await.map(drop)
+        run(&self.standby_shell()?, args).await.map(drop)
+    }
+
+    /// Checks that a forced switch is refused for its rights, with this cause.
+    async fn check_lacks_rights(&self, cause: &str) -> Result<()> {
+        let endpoints = self.standby.endpoints();
+        let error = refusal(&self.standby_shell()?, 4, &switchover(&endpoints, &["--force"])).await?;
+        ensure!(error.contains("--ignore rights") && error.contains(cause), "{error}");
+        Ok(())
     }
 
     /// Switches by force, and restarts the successor without any setting for the primary.
-    async fn switch_and_drop_flags(&mut self) -> Result<()> {
-        self.administer_standby(&switchover(&self.standby.endpoints(), &["--force"])).await?;
+    async fn switch_and_drop_flags(&mut self, args: &[&str]) -> Result<()> {
+        self.administer_standby(&switchover(&self.standby.endpoints(), args)).await?;
         self.standby.node_mut(0).set_args(Vec::new());
         self.standby.node_mut(0).restart()?;
         put(&self.standby.admin()?, "key", "new").await?;
@@ -76,7 +94,7 @@ impl Regions {
 async fn a_forced_successor_needs_no_flag_and_no_token_of_the_old_primary() -> Result<()> {
     let mut regions = Regions::start().await?;
     regions.primary.node_mut(0).kill()?;
-    regions.switch_and_drop_flags().await?;
+    regions.switch_and_drop_flags(&["--force"]).await?;
     regions.check_primary_returns_retired().await
 }
 
@@ -104,8 +122,12 @@ async fn the_secret_of_a_standby_ends_with_its_role() -> Result<()> {
     let mut regions = Regions::start().await?;
     let admin = regions.primary.shell()?.with_env("HOLDFAST_TOKEN", regions.primary.security().admin_token());
     run(&admin, &["access", "binding", "rm", &regions.binding]).await?;
+    wait_cause(&regions.standby.admin()?, "denied").await?;
     regions.primary.node_mut(0).kill()?;
-    regions.switch_and_drop_flags().await?;
+    regions.standby.node_mut(0).restart()?;
+    wait_cause(&regions.standby.admin()?, "unreachable").await?;
+    regions.check_lacks_rights("has rejected this standby's token").await?;
+    regions.switch_and_drop_flags(&["--force", "--ignore=rights"]).await?;
     regions.primary.node_mut(0).start()?;
 
     let successor = regions.standby.admin()?;
@@ -116,6 +138,26 @@ async fn the_secret_of_a_standby_ends_with_its_role() -> Result<()> {
     reported.await?;
     put(&regions.primary.admin()?, "key", "still").await?;
     Ok(())
+}
+
+#[tokio::test]
+async fn a_denial_is_forgotten_once_the_standby_follows_again() -> Result<()> {
+    let mut regions = Regions::start().await?;
+    let admin = regions.primary.shell()?.with_env("HOLDFAST_TOKEN", regions.primary.security().admin_token());
+    run(&admin, &["access", "binding", "rm", &regions.binding]).await?;
+    wait_cause(&regions.standby.admin()?, "denied").await?;
+    regions.primary.bind("token:standby", "admin", None).await?;
+    wait_caught_up(&regions.standby.admin()?).await?;
+    regions.primary.node_mut(0).kill()?;
+    regions.switch_and_drop_flags(&["--force"]).await?;
+    regions.check_primary_returns_retired().await
+}
+
+#[tokio::test]
+async fn below_level_6_a_forced_switch_says_that_it_depends_on_its_token() -> Result<()> {
+    let mut regions = Regions::start_with(&["--max-cluster-level=5"]).await?;
+    regions.primary.node_mut(0).kill()?;
+    regions.check_lacks_rights("keep the --standby-* flags").await
 }
 
 #[tokio::test]
