@@ -167,6 +167,10 @@ pub struct HoldfastAccessStatus {
     /// reconcile, so that Helm and Flux wait for it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
+    /// The binding that the certificate names. Certificates are valid while it
+    /// exists, and its name is never used again.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub certificate_binding: Option<String>,
     /// Conditions of the grant. `Ready` is True once the cluster has it. `Stalled`
     /// is added, with the status True and the same reason, if a user must act.
     ///

@@ -90,8 +90,7 @@ cluster:
 podDisruptionBudget:
   enabled: true
 
-# Restrict ingress to the operator and member pods, port by port. Covers the clusters in `watchNamespaces`, or in the
-# release namespace if that list is empty, and those in `clusters`.
+# Restrict ingress to the operator and to the members of all its clusters, port by port.
 # Requires a network plugin that enforces NetworkPolicies.
 # Egress is not restricted. If your own policies do that, allow the members of a secured cluster to reach the Kubernetes
 # API server and any OIDC issuers: the leader fetches their signing keys.
@@ -100,8 +99,7 @@ networkPolicy:
   # Sources allowed to reach the APIs (ports 7700, 2379 and 2181), in the format of a NetworkPolicy's `from`; all if empty.
   # For a cluster without `spec.security`, this is the only protection of its locks and keys.
   clients: []
-  # Clusters with a policy of their own, in any existing namespace: `{namespace: data, name: prod}`. An entry can have its own
-  # `clients`.
+  # Clusters with other clients, in any existing namespace: `{namespace: data, name: prod, clients: [...]}`.
   clusters: []
 
 # A ServiceMonitor (Prometheus Operator) for the operator's metrics. For the metrics of a cluster's members, set

@@ -7,6 +7,7 @@ use std::path::Path;
 use clap::{Args, Parser, Subcommand};
 use holdfast_crds::cluster::{ImageSpec, PullPolicy};
 
+use crate::cluster::build::NetworkRules;
 use crate::telemetry::LogFormat;
 
 /// The program name by which `kubectl` finds the plugin.
@@ -91,6 +92,9 @@ pub struct RunArgs {
     /// Create only clusters that have spec.security; existing open clusters keep running
     #[arg(long, env = "HOLDFAST_OPERATOR_REQUIRE_SECURITY")]
     pub(crate) require_security: bool,
+    /// Give each cluster a NetworkPolicy with these rules: {"ingress": [RULE], "clusters": {"NAMESPACE/NAME": [RULE]}}
+    #[arg(long, env = "HOLDFAST_OPERATOR_NETWORK_POLICY", value_name = "JSON")]
+    pub(crate) network_policy: Option<NetworkRules>,
     /// Log level: error, warn, info, debug or trace, or a filter such as info,holdfast_operator=debug
     #[arg(
         long,

@@ -571,6 +571,8 @@ pub struct BlockedBy {
     ///   a newer `spec.image`.
     /// - `CertificateUnavailable`: The source in `spec.security.tls` has no usable
     ///   certificate. Running members keep the one that they have.
+    /// - `Retired`: Another cluster has replaced this one. Make this one its standby,
+    ///   or delete it.
     /// - `SecurityRequired`: The operator creates no open clusters. Set
     ///   `spec.security`.
     /// - `ApiUnavailable`: The etcd or ZooKeeper API is enabled, but has refused all

@@ -465,6 +465,10 @@ rules:
   - apiGroups: [policy]
     resources: [poddisruptionbudgets]
     verbs: [get, list, watch, create, patch, delete]
+  # An operator that is to write no policy still deletes those that it has written.
+  - apiGroups: [networking.k8s.io]
+    resources: [networkpolicies]
+    verbs: [get, create, patch, delete]
   - apiGroups: [monitoring.coreos.com]
     resources: [servicemonitors]
     verbs: [get, create, patch, delete]
@@ -755,6 +759,9 @@ spec:
               value: holdfast-operator
             - name: HOLDFAST_OPERATOR_FIRST_CLUSTER
               value: holdfast-operator-first-cluster
+            # A chart cannot write policies into namespaces that it does not know.
+            - name: HOLDFAST_OPERATOR_NETWORK_POLICY
+              value: "{\"clusters\":{\"data/prod\":[{\"from\":[{\"podSelector\":{\"matchLabels\":{\"app.kubernetes.io/name\":\"holdfast-node\"}}}]},{\"from\":[{\"podSelector\":{\"matchLabels\":{\"app.kubernetes.io/name\":\"holdfast-backup\"}}},{\"namespaceSelector\":{\"matchLabels\":{\"kubernetes.io/metadata.name\":\"holdfast-system\"}},\"podSelector\":{\"matchExpressions\":[{\"key\":\"app.kubernetes.io/name\",\"operator\":\"In\",\"values\":[\"holdfast-operator\",\"holdfast-test\"]}],\"matchLabels\":{\"app.kubernetes.io/instance\":\"holdfast\"}}}],\"ports\":[{\"port\":7700}]},{\"from\":[{\"podSelector\":{\"matchLabels\":{\"app\":\"report\"}}}],\"ports\":[{\"port\":7700},{\"port\":2379},{\"port\":2181}]},{\"ports\":[{\"port\":7703}]}],\"holdfast-system/apart\":[{\"from\":[{\"podSelector\":{\"matchLabels\":{\"app.kubernetes.io/name\":\"holdfast-node\"}}}]},{\"from\":[{\"podSelector\":{\"matchLabels\":{\"app.kubernetes.io/name\":\"holdfast-backup\"}}},{\"namespaceSelector\":{\"matchLabels\":{\"kubernetes.io/metadata.name\":\"holdfast-system\"}},\"podSelector\":{\"matchExpressions\":[{\"key\":\"app.kubernetes.io/name\",\"operator\":\"In\",\"values\":[\"holdfast-operator\",\"holdfast-test\"]}],\"matchLabels\":{\"app.kubernetes.io/instance\":\"holdfast\"}}}],\"ports\":[{\"port\":7700}]},{\"from\":[{\"podSelector\":{\"matchLabels\":{\"uses-locks\":\"yes\"}}}],\"ports\":[{\"port\":7700},{\"port\":2379},{\"port\":2181}]},{\"ports\":[{\"port\":7703}]}]},\"ingress\":[{\"from\":[{\"podSelector\":{\"matchLabels\":{\"app.kubernetes.io/name\":\"holdfast-node\"}}}]},{\"from\":[{\"podSelector\":{\"matchLabels\":{\"app.kubernetes.io/name\":\"holdfast-backup\"}}},{\"namespaceSelector\":{\"matchLabels\":{\"kubernetes.io/metadata.name\":\"holdfast-system\"}},\"podSelector\":{\"matchExpressions\":[{\"key\":\"app.kubernetes.io/name\",\"operator\":\"In\",\"values\":[\"holdfast-operator\",\"holdfast-test\"]}],\"matchLabels\":{\"app.kubernetes.io/instance\":\"holdfast\"}}}],\"ports\":[{\"port\":7700}]},{\"from\":[{\"podSelector\":{\"matchLabels\":{\"uses-locks\":\"yes\"}}}],\"ports\":[{\"port\":7700},{\"port\":2379},{\"port\":2181}]},{\"ports\":[{\"port\":7703}]}]}"
             # Default image for clusters that do not set `spec.image`.
             - name: HOLDFAST_IMAGE_REPOSITORY
               value: "registry.example:5000/holdfast"

@@ -86,3 +86,51 @@ capabilities:
   drop:
     - ALL
 {{- end -}}
+
+{{/* The ingress rules of members. Takes `root`, and optionally the `clients` of one cluster. */}}
+{{- define "holdfast.nodeIngress" -}}
+# Members reach each other on all ports.
+- from:
+    - podSelector:
+        matchLabels:
+          app.kubernetes.io/name: holdfast-node
+# Backup Jobs, the operator and `helm test`.
+- from:
+    - podSelector:
+        matchLabels:
+          app.kubernetes.io/name: holdfast-backup
+    - namespaceSelector:
+        matchLabels:
+          kubernetes.io/metadata.name: {{ .root.Release.Namespace }}
+      podSelector:
+        matchLabels:
+          app.kubernetes.io/instance: {{ .root.Release.Name }}
+        matchExpressions:
+          - key: app.kubernetes.io/name
+            operator: In
+            values: [holdfast-operator, holdfast-test]
+  ports:
+    - port: 7700
+# Clients.
+- ports:
+    - port: 7700
+    - port: 2379
+    - port: 2181
+  {{- with .clients | default .root.Values.networkPolicy.clients }}
+  from:
+    {{- toYaml . | nindent 4 }}
+  {{- end }}
+# Probes and metrics.
+- ports:
+    - port: 7703
+{{- end }}
+
+{{/* Those rules as the operator takes them. */}}
+{{- define "holdfast.networkRules" -}}
+{{- $clusters := dict }}
+{{- range .Values.networkPolicy.clusters }}
+{{- $rules := include "holdfast.nodeIngress" (dict "root" $ "clients" .clients) | fromYamlArray }}
+{{- $_ := set $clusters (printf "%s/%s" .namespace .name) $rules }}
+{{- end }}
+{{- dict "ingress" (include "holdfast.nodeIngress" (dict "root" .) | fromYamlArray) "clusters" $clusters | toJson }}
+{{- end }}

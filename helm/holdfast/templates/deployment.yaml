@@ -65,6 +65,11 @@ spec:
             - name: HOLDFAST_OPERATOR_REQUIRE_SECURITY
               value: "true"
             {{- end }}
+            {{- if and .Values.networkPolicy.enabled (not .Values.watchNamespaces) }}
+            # A chart cannot write policies into namespaces that it does not know.
+            - name: HOLDFAST_OPERATOR_NETWORK_POLICY
+              value: {{ include "holdfast.networkRules" . | quote }}
+            {{- end }}
             # Default image for clusters that do not set `spec.image`.
             - name: HOLDFAST_IMAGE_REPOSITORY
               value: {{ .Values.image.repository | quote }}

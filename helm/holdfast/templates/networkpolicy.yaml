@@ -46,39 +46,6 @@ spec:
       {{- end }}
   policyTypes: [Ingress]
   ingress:
-    # Members reach each other on all ports.
-    - from:
-        - podSelector:
-            matchLabels:
-              app.kubernetes.io/name: holdfast-node
-    # Backup Jobs, the operator and `helm test`.
-    - from:
-        - podSelector:
-            matchLabels:
-              app.kubernetes.io/name: holdfast-backup
-        - namespaceSelector:
-            matchLabels:
-              kubernetes.io/metadata.name: {{ $.Release.Namespace }}
-          podSelector:
-            matchLabels:
-              app.kubernetes.io/instance: {{ $.Release.Name }}
-            matchExpressions:
-              - key: app.kubernetes.io/name
-                operator: In
-                values: [holdfast-operator, holdfast-test]
-      ports:
-        - port: 7700
-    # Clients.
-    - ports:
-        - port: 7700
-        - port: 2379
-        - port: 2181
-      {{- with .clients | default $.Values.networkPolicy.clients }}
-      from:
-        {{- toYaml . | nindent 8 }}
-      {{- end }}
-    # Probes and metrics.
-    - ports:
-        - port: 7703
+    {{- include "holdfast.nodeIngress" (dict "root" $ "clients" .clients) | nindent 4 }}
 {{- end }}
 {{- end }}

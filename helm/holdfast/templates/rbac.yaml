@@ -56,6 +56,10 @@
 - apiGroups: [policy]
   resources: [poddisruptionbudgets]
   verbs: [get, list, watch, create, patch, delete]
+# An operator that is to write no policy still deletes those that it has written.
+- apiGroups: [networking.k8s.io]
+  resources: [networkpolicies]
+  verbs: [get, {{ if and .Values.networkPolicy.enabled (not .Values.watchNamespaces) }}create, patch, {{ end }}delete]
 - apiGroups: [monitoring.coreos.com]
   resources: [servicemonitors]
   verbs: [get, create, patch, delete]

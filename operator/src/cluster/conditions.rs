@@ -112,6 +112,7 @@ pub(crate) const fn needs_user_action(guard: Guard) -> bool {
         | Guard::ApiUnavailable
         | Guard::EncryptionKeyMissing
         | Guard::NoProgress
+        | Guard::Retired
         | Guard::SecurityRequired => true,
         Guard::Paused
         | Guard::Unreachable

@@ -9,6 +9,7 @@ use holdfast_crds::cluster::ImageSpec;
 use k8s_openapi::api::core::v1::ObjectReference;
 use parking_lot::Mutex;
 
+use crate::cluster::build::NetworkRules;
 use crate::cluster::children::Monitor;
 use crate::cluster::effects::UnusedNamespaces;
 use crate::cluster::events::{ClusterEvent, EventPublisher};
@@ -28,6 +29,8 @@ pub(crate) struct ClusterContext {
     pub(crate) image: ImageSpec,
     /// Whether only secured clusters are bootstrapped.
     pub(crate) requires_security: bool,
+    /// The rules of each cluster's NetworkPolicy, if it is to have one.
+    pub(crate) network_rules: Option<NetworkRules>,
     pub(crate) events: EventPublisher,
     pub(crate) metrics: Arc<OperatorMetrics>,
     pub(crate) capabilities: CapabilityCache,

@@ -134,6 +134,7 @@ impl Controllers {
             operator: args.id(&namespace),
             image: args.image(),
             requires_security: args.require_security,
+            network_rules: args.network_policy.clone(),
             events: EventPublisher::new(kube.clone(), &identity),
             metrics: Arc::clone(&metrics),
             capabilities: CapabilityCache::default(),

@@ -163,6 +163,12 @@ spec:
             description: Observed state of the grant.
             nullable: true
             properties:
+              certificateBinding:
+                description: |-
+                  The binding that the certificate names. Certificates are valid while it
+                  exists, and its name is never used again.
+                nullable: true
+                type: string
               conditions:
                 description: |-
                   Conditions of the grant. `Ready` is True once the cluster has it. `Stalled`

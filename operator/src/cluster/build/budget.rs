@@ -15,9 +15,18 @@ use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use crate::cluster::build::{matching, owned, selector_labels};
 use crate::cluster::desired::Desired;
 use crate::cluster::observed::Observed;
+use crate::cluster::plan::{Situation, evictions_must_wait};
 
 /// The label with its own name that a StatefulSet gives each pod when it creates it.
 const LABEL_POD_NAME: &str = "statefulset.kubernetes.io/pod-name";
+
+/// The budget that a cluster should have.
+pub(crate) enum Budget {
+    /// Without a leader, the number of voters is unknown, and the budget stays unchanged.
+    Unknown,
+    Absent,
+    Present(Box<PodDisruptionBudget>),
+}
 
 /// The counts from which a PodDisruptionBudget is computed.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -68,12 +77,25 @@ pub fn budget(desired: &Desired, voters: u32) -> Option<PodDisruptionBudget> {
 /// three voters. A single pod has no budget, because its Kubernetes node could never be drained.
 #[must_use]
 pub fn budget_for(desired: &Desired, headcount: &Headcount) -> Option<PodDisruptionBudget> {
+    budget_with(desired, headcount, true)
+}
+
+/// Builds the budget for now.
+pub(crate) fn current_budget(situation: &Situation<'_>) -> Budget {
+    let Some(headcount) = Headcount::of(situation.desired, situation.observed) else {
+        return Budget::Unknown;
+    };
+    let budget = budget_with(situation.desired, &headcount, !evictions_must_wait(situation));
+    budget.map_or(Budget::Absent, |budget| Budget::Present(Box::new(budget)))
+}
+
+fn budget_with(desired: &Desired, headcount: &Headcount, may_evict: bool) -> Option<PodDisruptionBudget> {
     let Headcount { voters, pods, ref observers } = *headcount;
     if pods < 2 {
         return None;
     }
     let tolerates_failure = voters >= 3 && desired.size.voters() >= 3;
-    let needed = i32::try_from(pods - usize::from(tolerates_failure)).ok()?;
+    let needed = i32::try_from(pods - usize::from(tolerates_failure && may_evict)).ok()?;
     let mut selector = matching(selector_labels(&desired.identity));
     if !observers.is_empty() {
         selector.match_expressions = Some(vec![LabelSelectorRequirement {
@@ -97,10 +119,13 @@ pub fn budget_for(desired: &Desired, headcount: &Headcount) -> Option<PodDisrupt
 mod tests {
     use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
-    use super::{Headcount, budget_for};
+    use super::{Budget, Headcount, Situation, budget_for, current_budget};
+    use crate::cluster::evidence::assess;
     use crate::cluster::observed::Slot;
     use crate::cluster::plan::model::{ClusterModel, ReconcileEnd};
-    use crate::fixtures::{desired, observed};
+    use crate::cluster::plan::plan;
+    use crate::cluster::status;
+    use crate::fixtures::{at, desired, observed};
 
     fn min_available(model: &ClusterModel) -> Option<usize> {
         let budget = budget_for(&model.desired, &Headcount::of(&model.desired, &model.observe())?)?;
@@ -112,6 +137,26 @@ mod tests {
     fn a_settled_cluster_allows_one_eviction() {
         let needed = [1, 3, 5, 7].map(|voters| min_available(&ClusterModel::bootstrapped(voters)));
         assert_eq!(needed, [None, Some(2), Some(4), Some(6)]);
+    }
+
+    #[test]
+    fn no_pod_is_evicted_while_zookeeper_clients_may_have_the_old_address_of_another() {
+        let desired = desired(|_| {});
+        for (serves_zookeeper, age, expected) in [(false, 0, 2), (true, 64, 3), (true, 65, 2)] {
+            let mut observed = observed(&desired, 3);
+            let plan = plan(&desired, &observed, at(0));
+            observed.status =
+                status::next(&desired, &observed, &assess(&desired, &observed, at(0)), &plan, at(0));
+            let pod = observed.slots.get_mut(&Slot(1)).unwrap().pod.as_mut().unwrap();
+            pod.serves_zookeeper = serves_zookeeper;
+            pod.created = Some(at(1000));
+            let Budget::Present(budget) =
+                current_budget(&Situation::new(&desired, &observed, at(1000 + age)))
+            else {
+                panic!("there is no budget")
+            };
+            assert_eq!(budget.spec.unwrap().min_available, Some(IntOrString::Int(expected)));
+        }
     }
 
     #[test]

@@ -17,6 +17,7 @@
 
 mod budget;
 mod keys;
+mod network_policy;
 mod overrides;
 mod pod;
 mod port;
@@ -39,9 +40,11 @@ use kube::Resource;
 
 use crate::cluster::desired::{Desired, Identity};
 
+pub(crate) use budget::{Budget, current_budget};
 pub use budget::{Headcount, budget, budget_for};
 pub(crate) use keys::admin_token;
 pub use keys::keys;
+pub(crate) use network_policy::{NetworkRules, network_policy};
 pub use overrides::{Overrides, customize_job};
 pub(crate) use overrides::{items, set_labels};
 pub(crate) use pod::VOLUME_PATH;

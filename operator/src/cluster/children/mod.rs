@@ -1,5 +1,5 @@
 //! Applies a cluster's supporting objects: Services, the keys Secret, the PodDisruptionBudget, the
-//! ServiceMonitor, and labels on pods.
+//! NetworkPolicy, the ServiceMonitor, and labels on pods.
 //!
 //! No plan depends on this module, and a failure here never blocks a repair: it is reported and retried in
 //! the next reconcile. Some of these objects are named after the cluster, so an unrelated object may have the
@@ -15,6 +15,7 @@ use std::fmt::Debug;
 
 use holdfast_crds::names;
 use k8s_openapi::api::core::v1::{Secret, Service};
+use k8s_openapi::api::networking::v1::NetworkPolicy;
 use kube::api::{DeleteParams, DynamicObject, Patch, Preconditions};
 use kube::core::ApiResource;
 use kube::{Api, ResourceExt};
@@ -22,14 +23,15 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use crate::cluster::build::{self, Headcount};
+use crate::cluster::build::{self, Budget, NetworkRules};
 use crate::cluster::desired::Desired;
 use crate::cluster::observed::Observed;
+use crate::cluster::plan::Situation;
 use crate::kubernetes::{ApiCapabilities, CallError, failed, is_forbidden, patch_params, post_params};
 
 pub(crate) use labels::label_pods;
 pub(crate) use monitor::Monitor;
-pub(crate) use outage::Outage;
+use outage::Outage;
 pub(crate) use relabel::relabel;
 
 /// Failure to apply a supporting object.
@@ -71,28 +73,28 @@ impl ChildError {
     }
 }
 
-/// Applies the Services, the PodDisruptionBudget and the ServiceMonitor, and returns the errors. `headcount`
-/// is unknown without a leader.
+/// Applies the Services, the PodDisruptionBudget, the NetworkPolicy and the ServiceMonitor, and returns the errors.
 pub(crate) async fn apply(
     kube: &kube::Client,
     capabilities: &ApiCapabilities,
-    desired: &Desired,
-    headcount: Option<Headcount>,
-    outage: Option<Outage>,
+    situation: &Situation<'_>,
+    network_rules: Option<&NetworkRules>,
 ) -> Vec<ChildError> {
+    let desired = situation.desired;
     let services: Api<Service> = Api::namespaced(kube.clone(), &desired.identity.namespace);
     let nodes = to_json(&build::nodes_service(desired));
     let mut clients = to_json(&build::client_service(desired));
-    if let Some(outage) = outage {
+    if let Some(outage) = Outage::of(situation) {
         outage.keep_stale_reads(&mut clients);
     }
-    let (nodes, clients, budget, monitor) = tokio::join!(
+    let (nodes, clients, budget, policy, monitor) = tokio::join!(
         apply_owned(&services, desired, &nodes, "apply the headless Service"),
         apply_owned(&services, desired, &clients, "apply the client Service"),
-        budget(kube, capabilities, desired, headcount),
+        budget(kube, capabilities, situation),
+        network_policy(kube, desired, network_rules),
         service_monitor(kube, capabilities, desired),
     );
-    [nodes, clients, budget, monitor].into_iter().filter_map(Result::err).collect()
+    [nodes, clients, budget, policy, monitor].into_iter().filter_map(Result::err).collect()
 }
 
 fn to_json(object: &impl Serialize) -> Value {
@@ -134,17 +136,32 @@ where
 async fn budget(
     kube: &kube::Client,
     capabilities: &ApiCapabilities,
-    desired: &Desired,
-    headcount: Option<Headcount>,
+    situation: &Situation<'_>,
 ) -> Result<(), ChildError> {
-    // While the number of voters is unknown, the budget stays unchanged.
-    let (Some(kind), Some(headcount)) = (&capabilities.budgets, headcount) else { return Ok(()) };
-    let Some(budget) = build::budget_for(desired, &headcount) else {
-        return remove(kube, kind, desired, &names::stateful_set(&desired.identity.name)).await;
+    let Some(kind) = &capabilities.budgets else { return Ok(()) };
+    let desired = situation.desired;
+    let mut budget = match build::current_budget(situation) {
+        Budget::Unknown => return Ok(()),
+        Budget::Absent => {
+            return remove(kube, kind, desired, &names::stateful_set(&desired.identity.name)).await;
+        }
+        Budget::Present(budget) => to_json(&budget),
     };
-    let mut budget = to_json(&budget);
     budget["apiVersion"] = Value::String(kind.api_version.clone());
     apply_owned(&objects(kube, kind, desired), desired, &budget, "apply the PodDisruptionBudget").await
+}
+
+async fn network_policy(
+    kube: &kube::Client,
+    desired: &Desired,
+    rules: Option<&NetworkRules>,
+) -> Result<(), ChildError> {
+    let kind = &ApiResource::erase::<NetworkPolicy>(&());
+    let Some(rules) = rules else {
+        return remove(kube, kind, desired, &names::nodes_service(&desired.identity.name)).await;
+    };
+    let policy = to_json(&build::network_policy(desired, rules));
+    apply_owned(&objects(kube, kind, desired), desired, &policy, "apply the NetworkPolicy").await
 }
 
 async fn service_monitor(
@@ -221,10 +238,10 @@ pub(crate) async fn create_keys(kube: &kube::Client, desired: &Desired) -> Resul
 mod tests {
     use serde_json::json;
 
-    use super::{apply, may_create_keys};
+    use super::{Situation, apply, may_create_keys};
     use crate::cluster::observed::Slot;
     use crate::fixtures::api_server::ApiServer;
-    use crate::fixtures::{desired, observed};
+    use crate::fixtures::{at, desired, observed};
     use crate::kubernetes::ApiCapabilities;
 
     #[tokio::test]
@@ -234,7 +251,9 @@ mod tests {
         let desired = desired(|spec| spec.monitoring.service_monitor = true);
         let capabilities = ApiCapabilities { budgets: None, service_monitors: None, platform: None };
         let kube = server.client();
-        let errors = Box::pin(apply(&kube, &capabilities, &desired, None, None)).await;
+        let observed = observed(&desired, 1);
+        let situation = Situation::new(&desired, &observed, at(0));
+        let errors = Box::pin(apply(&kube, &capabilities, &situation, None)).await;
         let errors: Vec<String> = errors.iter().map(ToString::to_string).collect();
         let [foreign, missing] = &errors[..] else { panic!("{errors:?}") };
         assert!(

@@ -234,6 +234,8 @@ pub enum Guard {
     NoProgress,
     /// A check before a switch of regions fails.
     SwitchRefused,
+    /// The cluster has a successor, and does not become its standby.
+    Retired,
 }
 
 impl Guard {
@@ -272,6 +274,7 @@ impl Guard {
             Self::EncryptionKeyMissing => "EncryptionKeyMissing",
             Self::NoProgress => "NoProgress",
             Self::SwitchRefused => "SwitchRefused",
+            Self::Retired => "Retired",
         }
     }
 }
@@ -281,7 +284,7 @@ type PlanRule = fn(&Situation<'_>) -> Option<ProposedAction>;
 
 /// The rules, most urgent first. Those that need no leader precede those that do, and those that restore a
 /// member precede those that stop one.
-const RULES: [PlanRule; 38] = [
+const RULES: [PlanRule; 39] = [
     // The cluster is being deleted, or no member may start.
     deletion::delete_cluster,
     stateful_set::await_earlier,
@@ -302,6 +305,7 @@ const RULES: [PlanRule; 38] = [
     // Give every member a pod, and wait for a leader.
     stateful_set::create,
     stateful_set::scale_to_members,
+    standby::report_replaced,
     membership::await_leader,
     ownership::record_cluster_id,
     bootstrap::delete_restore_job,
@@ -384,6 +388,8 @@ fn enforce_invariants(situation: &Situation<'_>, proposal: ProposedAction) -> Pl
     };
     Plan { decision, activity, look_again }
 }
+
+pub(crate) use self::rollout::evictions_must_wait;
 
 // Aliases for released names.
 #[doc(hidden)]

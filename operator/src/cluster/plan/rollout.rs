@@ -13,6 +13,7 @@ use std::cmp::Reverse;
 use holdfast_api::cluster::MemberRole;
 use holdfast_crds::cluster::MemberState;
 
+use crate::cluster::evidence::MemberEvidence;
 use crate::cluster::observed::{ObservedPod, Slot};
 use crate::cluster::plan::membership::transfer_leadership;
 use crate::cluster::plan::{Activity, Guard, PodReason, ProposedAction, Situation, Step, observers};
@@ -82,14 +83,21 @@ fn unresolved_voter(situation: &Situation<'_>, slot: Slot, pod: &ObservedPod) ->
     if !pod.serves_zookeeper || !pod.is_ready {
         return None;
     }
-    let recent = situation.voters().find(|voter| {
-        let other = voter.slot.filter(|other| *other != slot).and_then(|other| situation.pod(other));
-        other.is_some_and(|other| {
-            !situation.is_older(other.created.max(Some(voter.since)), CLIENT_DNS_SECONDS)
-        })
-    })?;
+    let recent =
+        situation.voters().find(|voter| voter.slot != Some(slot) && has_new_address(situation, voter))?;
     Some(format!(
         "ZooKeeper clients can have the old address of {} for {CLIENT_DNS_SECONDS} seconds after its restart",
         recent.name
     ))
+}
+
+fn has_new_address(situation: &Situation<'_>, voter: &MemberEvidence) -> bool {
+    let pod = voter.slot.and_then(|slot| situation.pod(slot));
+    pod.is_some_and(|pod| !situation.is_older(pod.created.max(Some(voter.since)), CLIENT_DNS_SECONDS))
+}
+
+/// Whether evictions must wait for the same reason.
+pub(crate) fn evictions_must_wait(situation: &Situation<'_>) -> bool {
+    situation.pods().any(|(_, pod)| pod.serves_zookeeper)
+        && situation.voters().any(|voter| has_new_address(situation, voter))
 }

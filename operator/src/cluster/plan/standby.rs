@@ -95,6 +95,20 @@ pub(super) fn demote(situation: &Situation<'_>) -> Option<ProposedAction> {
     situation.observed.responses().any(is_replaced).then(|| ProposedAction::step(Activity::Recovering, step))
 }
 
+/// Leaves any other cluster with a successor as it is. Its pods never become ready, so no later rule could finish.
+pub(super) fn report_replaced(situation: &Situation<'_>) -> Option<ProposedAction> {
+    let own = situation.observed.status.cluster_id.as_ref()?;
+    let members = situation.observed.responses().filter(|it| it.cluster.cluster_id.as_ref() == Some(own));
+    let successor = members.filter_map(|it| it.successor.as_ref()).find(|it| !it.waiting)?;
+    let advice = if successor.forced {
+        "list the writes that it lacks, then delete this resource and its PVCs, and create it again with spec.standby"
+    } else {
+        "set spec.standby to follow it, or delete this resource"
+    };
+    let reason = format!("cluster {} has replaced this one; {advice}", successor.cluster_id);
+    Some(ProposedAction::hold(Activity::Idle, "reconcile the cluster", Guard::Retired, reason))
+}
+
 /// Switches to a standby, or reports why not. A pod that cannot start may be the cause, so its update comes first.
 fn promote(situation: &Situation<'_>) -> Option<ProposedAction> {
     Some(match next_step(situation)? {

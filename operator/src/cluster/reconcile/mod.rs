@@ -19,8 +19,7 @@ use kube::core::DeserializeGuard;
 use kube::{Api, Resource, ResourceExt};
 use tracing::{debug, info, warn};
 
-use crate::cluster::build::Headcount;
-use crate::cluster::children::{ChildError, Outage};
+use crate::cluster::children::ChildError;
 use crate::cluster::conditions::needs_user_action;
 use crate::cluster::context::ClusterContext;
 use crate::cluster::desired::{Desired, Identity};
@@ -333,7 +332,7 @@ impl<'a> ClusterReconciler<'a> {
     /// Applies the pod labels, the keys and the other supporting objects. Failures are reported and block no
     /// step.
     async fn apply_children(&mut self, observation: &mut Observation) {
-        let ClusterContext { kube, capabilities, .. } = self.context;
+        let ClusterContext { kube, capabilities, network_rules, .. } = self.context;
         let identity = &self.desired.identity;
         children::label_pods(kube, observation, &identity.name, &identity.namespace, self.now).await;
         if self.desired.is_paused {
@@ -348,10 +347,9 @@ impl<'a> ClusterReconciler<'a> {
         }
         match capabilities.get(kube).await {
             Ok(capabilities) => {
-                let headcount = Headcount::of(&self.desired, &observation.observed);
-                let outage = Outage::of(&Situation::new(&self.desired, &observation.observed, self.now));
+                let situation = Situation::new(&self.desired, &observation.observed, self.now);
                 let applied =
-                    Box::pin(children::apply(kube, &capabilities, &self.desired, headcount, outage));
+                    Box::pin(children::apply(kube, &capabilities, &situation, network_rules.as_ref()));
                 errors.extend(applied.await);
             }
             Err(error) => errors.push(error.into()),

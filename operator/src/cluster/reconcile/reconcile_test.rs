@@ -253,6 +253,23 @@ async fn a_pod_that_a_quota_rejects_is_reported_with_the_event() {
 }
 
 #[tokio::test]
+async fn a_cluster_has_a_network_policy_with_its_own_rules_while_the_operator_has_any() {
+    let server = server(|_| {}).on_request(|asked, _| {
+        (asked == "PATCH statefulsets/prod").then(|| Status::failure("", "NotFound").with_code(404))
+    });
+    let to = |port: u16| json!([{ "ports": [{ "port": port }] }]);
+    for (listed, port) in [("apps/other", 1), ("apps/prod", 2)] {
+        let rules = json!({ "ingress": to(1), "clusters": { listed: to(2) } }).to_string();
+        run(&ClusterContext { network_rules: rules.parse().ok(), ..context(&server) }, 2).await;
+        let policy = server.object("networkpolicies/prod-nodes").unwrap();
+        assert_eq!(policy["spec"]["ingress"], to(port));
+        assert_eq!(policy["spec"]["podSelector"]["matchLabels"]["holdfast.dev/cluster"], "prod");
+    }
+    run(&context(&server), 1).await;
+    assert_eq!(server.object("networkpolicies/prod-nodes"), None);
+}
+
+#[tokio::test]
 async fn an_operator_that_requires_security_bootstraps_only_a_secured_cluster() {
     // There is no StatefulSet yet on which the new template could be tried.
     let server = server(|_| {}).on_request(|asked, _| {
