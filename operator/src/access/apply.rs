@@ -5,7 +5,7 @@ use holdfast_api::access::{Binding, Issuer, Quota, Role};
 use holdfast_api::client::{Client, ClientError};
 use holdfast_api::query::ListQuery;
 
-use crate::access::plan::{PolicyPlan, RecordGroup, access_binding};
+use crate::access::plan::{PolicyPlan, RecordGroup};
 use crate::access::records::{Origin, Policy, PolicyKind, PolicyRecord, RecordKey};
 
 /// A failed change of the policy.
@@ -118,11 +118,8 @@ pub(super) async fn apply(
             Ok(()) => None,
             Err(WriteError::Rejected(reason)) => {
                 // The rejected edit may have been meant to take rights away.
-                if let Origin::Access { uid, .. } = &group.origin {
-                    let key = (PolicyKind::Binding, access_binding(uid));
-                    if current.get(&key).and_then(PolicyRecord::origin).is_some() {
-                        writer.delete(&key).await?;
-                    }
+                if matches!(group.origin, Origin::Access { .. }) {
+                    revoke(writer, group, current).await?;
                 }
                 Some(reason)
             }
@@ -139,6 +136,20 @@ pub(super) async fn apply(
         }
     }
     Ok(rejections)
+}
+
+/// Deletes the bindings that the operator has written for a group.
+async fn revoke(
+    writer: &mut impl PolicyWriter,
+    group: &RecordGroup,
+    current: &Policy,
+) -> Result<(), WriteError> {
+    for key in group.records.iter().map(PolicyRecord::key).filter(|key| key.0 == PolicyKind::Binding) {
+        if current.get(&key).and_then(PolicyRecord::origin).is_some() {
+            writer.delete(&key).await?;
+        }
+    }
+    Ok(())
 }
 
 async fn write_group(

@@ -1,7 +1,7 @@
 //! Issues and renews the client certificate of a `HoldfastAccess`.
 //!
 //! Its names come from the resource's metadata alone, and its key is always new, so nothing that a tenant writes is signed.
-//! Its second URI names the resource's binding, without which the members reject it.
+//! Its second URI names a binding, without which the members reject it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,7 +17,6 @@ use kube::{Api, Resource, ResourceExt};
 use sha2::{Digest as _, Sha256};
 
 use crate::access::key_store;
-use crate::access::plan::access_binding;
 use crate::cluster::build::{Overrides, set_labels};
 use crate::cluster::effects::lacks_credentials;
 use crate::cluster::security::client_ca::ClientCa;
@@ -57,8 +56,7 @@ pub(super) fn subject(access: &HoldfastAccess) -> String {
     format!("cert:holdfast://{}", common_name(access))
 }
 
-fn uris(access: &HoldfastAccess) -> Vec<String> {
-    let binding = access_binding(&access.uid().unwrap_or_default());
+fn uris(access: &HoldfastAccess, binding: &str) -> Vec<String> {
     vec![format!("holdfast://{}", common_name(access)), format!("holdfast-binding:{binding}")]
 }
 
@@ -104,6 +102,7 @@ impl<'a> CertificateIssuer<'a> {
         &self,
         access: &HoldfastAccess,
         wanted: &AccessCertificate,
+        binding: &str,
         now: Timestamp,
     ) -> Result<Timestamp, NotIssued> {
         let name = &wanted.secret_name;
@@ -116,14 +115,15 @@ impl<'a> CertificateIssuer<'a> {
             )));
         }
         let lifetime = Duration::from_secs(60 * u64::from(wanted.lifetime_minutes.unsigned_abs()));
+        let uris = uris(access, binding);
         let mut secret = found.clone().unwrap_or_default();
         let is_intact =
-            secret.annotations().get(ANNOTATION_HASH) == Some(&self.hash(&secret, access, lifetime));
+            secret.annotations().get(ANNOTATION_HASH) == Some(&self.hash(&secret, &uris, lifetime));
         if !is_intact || expiry(&secret) <= now + lifetime * 2 / 3 {
-            let entries = self.issue(access, lifetime, now);
+            let entries = self.issue(access, &uris, lifetime, now);
             secret.data =
                 Some(entries.map_err(|error| NotIssued::Unavailable(format!("issue it: {error:#}")))?);
-            let hash = self.hash(&secret, access, lifetime);
+            let hash = self.hash(&secret, &uris, lifetime);
             secret.annotations_mut().insert(ANNOTATION_HASH.to_owned(), hash);
         }
         secret.type_.get_or_insert_with(|| "kubernetes.io/tls".to_owned());
@@ -145,11 +145,12 @@ impl<'a> CertificateIssuer<'a> {
     fn issue(
         &self,
         access: &HoldfastAccess,
+        uris: &[String],
         lifetime: Duration,
         now: Timestamp,
     ) -> anyhow::Result<BTreeMap<String, ByteString>> {
         let spec = CertificateSpec {
-            uris: uris(access),
+            uris: uris.to_vec(),
             ..CertificateSpec::client(&common_name(access), now, lifetime)
         };
         let pair = pki::issue(&self.ca, &spec)?;
@@ -164,8 +165,8 @@ impl<'a> CertificateIssuer<'a> {
         Ok(entries.into_iter().map(|(key, bytes)| (key.to_owned(), ByteString(bytes))).collect())
     }
 
-    fn hash(&self, secret: &Secret, access: &HoldfastAccess, lifetime: Duration) -> String {
-        let all = serde_json::json!([secret.data, self.ca.certificate, self.trusted, uris(access), lifetime]);
+    fn hash(&self, secret: &Secret, uris: &[String], lifetime: Duration) -> String {
+        let all = serde_json::json!([secret.data, self.ca.certificate, self.trusted, uris, lifetime]);
         hex::encode(Sha256::digest(all.to_string()))
     }
 }
@@ -214,7 +215,12 @@ mod tests {
             let issuer =
                 CertificateIssuer { kube, cluster, ca: cas[ca].clone(), trusted: &cas[trusted].certificate };
             let expiry = issuer
-                .maintain(&access(uid), &AccessCertificate::new(secret.to_owned()), at(day * DAY))
+                .maintain(
+                    &access(uid),
+                    &AccessCertificate::new(secret.to_owned()),
+                    &format!("k8s-access-{uid}"),
+                    at(day * DAY),
+                )
                 .await;
             expiry.map(|expiry| expiry.duration_since(at(0)).as_secs() / DAY - 180)
         };

@@ -11,18 +11,22 @@
 //! | `apply` | Makes the cluster's policy equal to a plan. |
 //! | `trust` | Writes the ConfigMaps with the CA and the endpoint. |
 //! | `certificate`, `key_store` | Write the Secrets with client certificates. |
+//! | `certificate_binding` | Finds the binding on which such a certificate depends. Pure. |
+//! | `standby` | Gives pods their ConfigMaps and certificates while the other region is active. |
 //!
 //! The controller changes only records and ConfigMaps that it wrote. It keeps whatever belongs to an object that it
 //! cannot read, so a failed request to the API server never revokes access.
 
 mod apply;
 mod certificate;
+mod certificate_binding;
 mod key_store;
 mod observe;
 mod plan;
 mod queue;
 mod reconciler;
 mod records;
+mod standby;
 mod trust;
 
 #[cfg(test)]

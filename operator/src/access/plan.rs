@@ -3,14 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_api::access::{Binding, Issuer, Quota, Resource, Role, Rule, Verb};
-use holdfast_crds::HoldfastAccess;
 use holdfast_crds::access::{ALL_NAMESPACES, AccessResource, AccessRule, AccessVerb};
 use holdfast_crds::cluster::{IssuerSpec, SecuritySpec};
+use holdfast_crds::{HoldfastAccess, HoldfastCluster};
 use kube::ResourceExt;
 
-use crate::access::certificate;
 use crate::access::observe::{AccessList, TenantNamespace};
 use crate::access::records::{Origin, Policy, PolicyKind, PolicyRecord, RecordKey};
+use crate::access::{certificate, certificate_binding};
 
 /// The Holdfast namespace of the pods in the cluster's own Kubernetes namespace.
 pub(super) const DEFAULT_NAMESPACE: &str = "default";
@@ -42,6 +42,8 @@ pub(super) struct PlanInputs<'a> {
     pub(super) began_open: bool,
     /// Present if the cluster has `spec.standby`.
     pub(super) region: Option<Region<'a>>,
+    /// A random number, for names that were never used.
+    pub(super) nonce: u32,
 }
 
 /// One of two regions that take turns in writing the policy.
@@ -51,6 +53,18 @@ pub(super) struct Region<'a> {
     pub(super) uid: &'a str,
     /// Whether the ServiceAccounts of the other region are trusted.
     pub(super) trusts_other: bool,
+}
+
+impl<'a> Region<'a> {
+    pub(super) fn of(cluster: &'a HoldfastCluster) -> Option<Self> {
+        let trusts_other = cluster.spec.standby.as_ref()?.issuer.is_some();
+        Some(Self { uid: cluster.metadata.uid.as_deref().unwrap_or_default(), trusts_other })
+    }
+
+    /// Whether a UID in the policy is one that this region has written.
+    pub(super) fn has_recorded(self, uid: &str) -> bool {
+        uid.split('@').nth(1) == Some(self.uid)
+    }
 }
 
 /// Records that are written in order. One that fails stops the rest of its group.
@@ -91,6 +105,8 @@ pub(super) struct PolicyPlan {
     pub(super) withheld: BTreeSet<String>,
     /// By UID of the `HoldfastAccess`.
     pub(super) ineligible: BTreeMap<String, Ineligible>,
+    /// The binding that a certificate must name, by UID of the `HoldfastAccess`.
+    pub(super) certificate_bindings: BTreeMap<String, String>,
 }
 
 /// Name of the binding of a `HoldfastAccess`.
@@ -144,8 +160,9 @@ pub(super) fn plan(inputs: &PlanInputs<'_>) -> PolicyPlan {
     let mut accesses: Vec<&HoldfastAccess> = inputs.accesses.items.iter().collect();
     accesses.retain(|access| access.metadata.deletion_timestamp.is_none());
     // A certificate that is in use comes first, so that an edit of an older resource cannot take its place.
-    accesses
-        .sort_by_key(|access| (!inputs.has_certificate(access), access.creation_timestamp(), access.uid()));
+    accesses.sort_by_cached_key(|access| {
+        (inputs.certificate_binding(access).is_none(), access.creation_timestamp(), access.uid())
+    });
     let mut usage: BTreeMap<String, TenantUsage> = BTreeMap::new();
     for access in accesses {
         let namespace = access.namespace().unwrap_or_default();
@@ -162,7 +179,14 @@ pub(super) fn plan(inputs: &PlanInputs<'_>) -> PolicyPlan {
             tenant_target(access, &namespace, used, &plan)
         };
         match target {
-            Ok(target) => plan.groups.push(access_group(access, target, inputs)),
+            Ok(target) => {
+                let of_certificate = access.spec.certificate.as_ref().map(|_| {
+                    let found = inputs.certificate_binding(access).map(str::to_owned);
+                    found.unwrap_or_else(|| certificate_binding::new_name(access, inputs.nonce))
+                });
+                plan.groups.push(access_group(access, target, of_certificate.as_deref(), inputs));
+                plan.certificate_bindings.extend(access.uid().zip(of_certificate));
+            }
             Err(reason) => drop(plan.ineligible.insert(access.uid().unwrap_or_default(), reason)),
         }
     }
@@ -208,7 +232,7 @@ impl PlanInputs<'_> {
     /// Whether a tenant had its rights in the other region at the switch. Namespaces of one name are one tenant in both.
     fn is_of_other_region(&self, name: &str) -> bool {
         let Some((region, recorded)) = self.region.zip(self.tenant_uid(name)) else { return false };
-        has_tenant(self.current, name) && recorded.split('@').nth(1) != Some(region.uid)
+        has_tenant(self.current, name) && !region.has_recorded(recorded)
     }
 
     /// Whether such a tenant keeps its rights, although this Kubernetes has no namespace of its name.
@@ -217,8 +241,8 @@ impl PlanInputs<'_> {
         is_selected && self.region.is_some_and(|region| region.trusts_other) && self.is_of_other_region(name)
     }
 
-    fn has_certificate(&self, access: &HoldfastAccess) -> bool {
-        self.current.contains_key(&(PolicyKind::Quota, access_binding(&access.uid().unwrap_or_default())))
+    fn certificate_binding(&self, access: &HoldfastAccess) -> Option<&str> {
+        certificate_binding::find(self.current, access, self.region)
     }
 
     fn is_named(&self, name: &str) -> bool {
@@ -363,10 +387,15 @@ fn tenant_target<'a>(
     Err(Ineligible::NotAllowed(excess))
 }
 
-fn access_group(access: &HoldfastAccess, target: &str, inputs: &PlanInputs<'_>) -> RecordGroup {
+fn access_group(
+    access: &HoldfastAccess,
+    target: &str,
+    of_certificate: Option<&str>,
+    inputs: &PlanInputs<'_>,
+) -> RecordGroup {
     let uid = access.uid().unwrap_or_default();
     let name = access_binding(&uid);
-    let origin = Origin::Access { namespace: access.namespace().unwrap_or_default(), uid };
+    let origin = Origin::Access { namespace: access.namespace().unwrap_or_default(), uid: uid.clone() };
     let managed_by = Some(origin.managed_by());
     let mut records = Vec::new();
     let role = access.spec.role.clone().unwrap_or_else(|| {
@@ -376,26 +405,32 @@ fn access_group(access: &HoldfastAccess, target: &str, inputs: &PlanInputs<'_>) 
         records.push(PolicyRecord::Role(Role { name: name.clone(), rules, managed_by: managed_by.clone() }));
         name
     });
-    let mut subjects = access.spec.subjects.clone();
-    if access.spec.certificate.is_some() {
-        let subject = certificate::subject(access);
-        subjects.retain(|other| *other != subject);
-        subjects.push(subject.clone());
+    let subject = certificate::subject(access);
+    let listed = access.spec.subjects.iter().filter(|it| of_certificate.is_none() || **it != subject);
+    // A certificate from 0.3.0 names the same binding as the other subjects have.
+    let mut bindings: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+    for (binding, subject) in listed.map(|it| (name.as_str(), it)).chain(of_certificate.zip(Some(&subject))) {
+        bindings.entry(binding).or_default().push(subject.clone());
+    }
+    records.extend(bindings.into_iter().map(|(name, subjects)| {
+        PolicyRecord::Binding(Binding {
+            name: name.to_owned(),
+            role: role.clone(),
+            subjects,
+            namespace: target.to_owned(),
+            managed_by: managed_by.clone(),
+        })
+    }));
+    if let Some(name) = of_certificate {
         // It gets the limits of the ServiceAccounts of its namespace.
         let quota = if access.namespace().as_deref() == Some(inputs.home) {
-            Quota {
-                account: Some(subject),
-                unlimited: true,
-                managed_by: managed_by.clone(),
-                ..Quota::default()
-            }
+            Quota { account: Some(subject), unlimited: true, managed_by, ..Quota::default() }
         } else {
             account_quota(subject, inputs.security, &origin)
         };
-        records.push(PolicyRecord::Quota(Quota { name: name.clone(), ..quota }));
+        let tenant_uid = inputs.region.map(|_| inputs.recorded_uid(&uid));
+        records.push(PolicyRecord::Quota(Quota { name: name.to_owned(), tenant_uid, ..quota }));
     }
-    let namespace = target.to_owned();
-    records.push(PolicyRecord::Binding(Binding { name, role, subjects, namespace, managed_by }));
     RecordGroup { origin, records }
 }
 

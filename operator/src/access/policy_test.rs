@@ -114,6 +114,7 @@ impl TestCluster {
             current: &current,
             began_open: self.began_open,
             region: self.region,
+            nonce: self.writes.try_into().unwrap(),
         });
         let rejections = apply(self, &plan, &current).await?;
         Ok((plan, rejections))
@@ -139,6 +140,13 @@ impl TestCluster {
             Some(format!("{role} {} {}", binding.namespace, binding.subjects.join(",")))
         });
         bindings.collect()
+    }
+
+    /// Reconciles, and returns the binding of the only certificate.
+    async fn certificate_binding(&mut self) -> String {
+        let name = self.reconcile().await.0.certificate_bindings.into_values().next().unwrap();
+        assert!(self.has(PolicyKind::Binding, &name));
+        name
     }
 
     fn has(&self, kind: PolicyKind, name: &str) -> bool {
@@ -358,12 +366,82 @@ async fn a_tenant_has_a_few_certificates_with_its_own_subjects_and_limits() {
     }
     let (plan, _) = cluster.reconcile().await;
     assert_eq!(Vec::from_iter(plan.ineligible.into_keys()), [TENANT_CERTIFICATES_MAX.to_string()]);
+    let name = &plan.certificate_bindings["0"];
     assert_eq!(cluster.bindings()[0], "user shop cert:holdfast://shop/0");
-    let quota = &cluster.policy[&(PolicyKind::Quota, "k8s-access-0".to_owned())];
+    let quota = &cluster.policy[&(PolicyKind::Quota, name.clone())];
     assert!(matches!(quota, PolicyRecord::Quota(quota) if quota.sessions == Some(5) && !quota.unlimited));
     cluster.grant("shop", "-older", json!({ "role": "user", "certificate": { "secretName": "s" } }));
     assert!(cluster.reconcile().await.0.ineligible.contains_key("-older"));
     cluster.accesses.items.clear();
     cluster.reconcile().await;
-    assert!(cluster.bindings() == [HOME, SHOP] && !cluster.has(PolicyKind::Quota, "k8s-access-0"));
+    assert!(cluster.bindings() == [HOME, SHOP] && !cluster.has(PolicyKind::Quota, name));
+}
+
+fn with_certificate() -> Value {
+    json!({ "role": "user", "certificate": { "secretName": "s" } })
+}
+
+#[tokio::test]
+async fn a_withdrawn_certificate_stays_invalid_whichever_edit_is_undone() {
+    let mut cluster = TestCluster::new(&["shop"]);
+    cluster.grant("shop", "a", with_certificate());
+    let mut names = vec![cluster.certificate_binding().await];
+    cluster.grant("shop", "a", json!({ "role": "owner", "certificate": { "secretName": "other" } }));
+    assert_eq!(cluster.certificate_binding().await, names[0]);
+
+    let withdrawals: [fn(&mut TestCluster); 4] = [
+        |cluster| cluster.grant("shop", "a", json!({ "role": "user" })),
+        |cluster| {
+            cluster.grant("shop", "a", json!({ "role": "admin", "certificate": { "secretName": "s" } }))
+        },
+        |cluster| cluster.accesses.items[0].spec.subjects = vec!["malformed".to_owned()],
+        |cluster| cluster.namespaces.clear(),
+    ];
+    for withdraw in withdrawals {
+        withdraw(&mut cluster);
+        cluster.try_reconcile().await.unwrap();
+        cluster.create_namespace("shop", "first");
+        cluster.grant("shop", "a", with_certificate());
+        let name = cluster.certificate_binding().await;
+        assert!(!names.iter().any(|old| cluster.has(PolicyKind::Binding, old)), "{name} is in {names:?}");
+        names.push(name);
+    }
+}
+
+#[tokio::test]
+async fn a_certificate_keeps_its_binding_through_switches_until_its_resource_is_created_again() {
+    let mut cluster = TestCluster::new(&["shop"]);
+    cluster.grant("shop", "a", with_certificate());
+    let name = cluster.certificate_binding().await;
+    for (region, uid, is_kept) in [("us", "b", true), ("eu", "a", true), ("eu", "c", false)] {
+        cluster.region = Some(Region { uid: region, trusts_other: true });
+        cluster.accesses.items[0].metadata.uid = Some(uid.to_owned());
+        assert_eq!(cluster.certificate_binding().await == name, is_kept);
+        assert_eq!(cluster.has(PolicyKind::Binding, &name), is_kept);
+    }
+}
+
+#[tokio::test]
+async fn a_certificate_of_0_3_0_keeps_the_binding_of_its_resource_until_it_is_withdrawn() {
+    const SUBJECT: &str = "cert:holdfast://data/a";
+    let mut cluster = TestCluster::new(&[]);
+    cluster.grant("data", "a", json!({ "role": "user", "subjects": ["token:a", SUBJECT] }));
+    cluster.reconcile().await;
+    cluster.insert(PolicyRecord::Quota(holdfast_api::access::Quota {
+        name: "k8s-access-a".to_owned(),
+        account: Some(SUBJECT.to_owned()),
+        unlimited: true,
+        managed_by: Some("holdfast-operator HoldfastAccess data a".to_owned()),
+        ..Default::default()
+    }));
+    let released = cluster.policy.clone();
+    cluster.grant("data", "a", with_certificate());
+    assert_eq!(cluster.certificate_binding().await, "k8s-access-a");
+    assert_eq!(cluster.policy, released);
+
+    for spec in [json!({ "role": "user" }), with_certificate()] {
+        cluster.grant("data", "a", spec);
+        cluster.reconcile().await;
+        assert_eq!(cluster.bindings()[0], "user default token:a");
+    }
 }

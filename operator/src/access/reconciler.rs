@@ -14,8 +14,7 @@ use crate::access::apply::{self, WriteError};
 use crate::access::certificate::{self, CertificateIssuer, NotIssued};
 use crate::access::observe::{self, AccessList, TenantNamespace, is_available};
 use crate::access::plan::{
-    DEFAULT_NAMESPACE, Ineligible, PlanInputs, PolicyPlan, Region, access_binding, has_tenant, plan,
-    records_open_past,
+    DEFAULT_NAMESPACE, Ineligible, PlanInputs, PolicyPlan, Region, access_binding, plan, records_open_past,
 };
 use crate::access::records::Origin;
 use crate::access::trust::{TrustMaps, trusted_cas};
@@ -27,7 +26,7 @@ use crate::kubernetes::{CallError, failed, now, post_params};
 use crate::members::{began_open, serves_tls, service_client};
 
 /// Deadline of a call to the cluster with all its retries. It outlasts an election.
-const CALL_DEADLINE: Duration = Duration::from_secs(5);
+pub(super) const CALL_DEADLINE: Duration = Duration::from_secs(5);
 
 const READY: &str = "Ready";
 const GRANTED: &str = "Granted";
@@ -37,10 +36,10 @@ const CLUSTER_UNAVAILABLE: &str = "ClusterUnavailable";
 const NOT_A_TENANT: &str = "NotATenant";
 const NOT_ALLOWED: &str = "NotAllowed";
 const REJECTED: &str = "Rejected";
-const CERTIFICATE_PENDING: &str = "CertificatePending";
+pub(super) const CERTIFICATE_PENDING: &str = "CertificatePending";
 const CERTIFICATE_UNAVAILABLE: &str = "CertificateUnavailable";
 
-type Issuer<'a> = Result<CertificateIssuer<'a>, NotIssued>;
+pub(super) type Issuer<'a> = Result<CertificateIssuer<'a>, NotIssued>;
 
 pub(super) struct AccessReconciler {
     pub(super) context: ControllerContext,
@@ -162,27 +161,25 @@ impl AccessReconciler {
         let refreshed: BTreeSet<String> = failed_writes.keys().cloned().collect();
         problems.extend(failed_writes.into_values().flatten());
         // Before the bootstrap the Service may not exist, and DNS would cache that for 30 seconds.
-        let is_serving =
-            serves_tls(cluster) && cluster.status.as_ref().is_some_and(|status| status.cluster_id.is_some());
+        let is_member = cluster.status.as_ref().is_some_and(|status| status.cluster_id.is_some());
+        let is_serving = serves_tls(cluster) && is_member;
         let (Some(security), Some(ca), true) = (&cluster.spec.security, &ca, is_serving) else {
-            let mut requeue = Requeue::Periodically;
-            if let Some(ca) = ca.as_ref().filter(|_| cluster.spec.standby.is_some() && is_available(cluster))
+            let is_standby = cluster.spec.standby.is_some() && !is_member && is_available(cluster);
+            if let Some(ca) = ca.as_ref().filter(|_| is_standby)
+                && let Some(policy) = Box::pin(self.followed_policy(cluster)).await
             {
-                requeue = Box::pin(self.write_maps_of_standby(key, cluster, ca, &mut maps, problems)).await?;
+                Box::pin(self.write_maps_of_standby(key, cluster, ca, &policy, &mut maps, problems)).await?;
+                Box::pin(self.report_of_standby(cluster, &policy, accesses, &issuer, problems)).await;
+                return Ok(Requeue::Periodically);
             }
-            self.report_unavailable(
-                accesses,
-                &issuer,
-                "the members are starting, or changing their access mode",
-                problems,
-            )
-            .await;
-            return Ok(requeue);
+            let cause = "the members are starting, or changing their access mode";
+            self.report_unavailable(&accesses.items, &issuer, cause, problems).await;
+            return Ok(if is_standby { Requeue::Soon } else { Requeue::Periodically });
         };
         let written = match Box::pin(self.write_policy(key, cluster, security, accesses, problems)).await {
             Ok(written) => written,
             Err(cause) => {
-                self.report_unavailable(accesses, &issuer, &cause, problems).await;
+                self.report_unavailable(&accesses.items, &issuer, &cause, problems).await;
                 // While the members start or are down, the cluster's own conditions have the cause.
                 if is_available(cluster) {
                     problems.push(format!("update the access policy: {cause}"));
@@ -213,35 +210,6 @@ impl AccessReconciler {
         Ok(if must_poll { Requeue::Polling } else { Requeue::Periodically })
     }
 
-    /// Lets pods start beside a standby, which has the bindings of its primary.
-    async fn write_maps_of_standby(
-        &self,
-        key: &ClusterKey,
-        cluster: &HoldfastCluster,
-        ca: &str,
-        maps: &mut TrustMaps<'_>,
-        problems: &mut Vec<String>,
-    ) -> Result<Requeue, CallError> {
-        let Ok(client) = service_client(&self.context.kube, cluster).await else { return Ok(Requeue::Soon) };
-        let Ok(policy) = apply::read_records(&client.with_deadline(CALL_DEADLINE).with_stale_reads()).await
-        else {
-            return Ok(Requeue::Soon);
-        };
-        maps.began_open = records_open_past(&policy);
-        let selected =
-            cluster.spec.security.as_ref().map(|security| security.tenants.as_slice()).unwrap_or_default();
-        let namespaces = observe::tenants(&self.context, key, selected, problems).await?;
-        let is_tenant = |(name, namespace): &(String, TenantNamespace)| {
-            matches!(namespace, TenantNamespace::Exists { is_terminating: false, .. })
-                && has_tenant(&policy, name)
-        };
-        for name in namespaces.into_iter().filter(is_tenant).map(|(name, _)| name).chain(cluster.namespace())
-        {
-            problems.extend(maps.write(cluster, ca, &name, false).await.err());
-        }
-        Ok(Requeue::Periodically)
-    }
-
     async fn write_policy(
         &self,
         key: &ClusterKey,
@@ -260,7 +228,6 @@ impl AccessReconciler {
         let recorded = last_valid::recorded(cluster);
         let apis = recorded.iter().chain([&cluster.spec]).flat_map(effects::api_namespaces);
         let api_namespaces = &apis.filter_map(|(_, namespace)| namespace.map(str::to_owned)).collect();
-        let uid = cluster.uid().unwrap_or_default();
         let plan = plan(&PlanInputs {
             home,
             security,
@@ -269,11 +236,8 @@ impl AccessReconciler {
             accesses,
             current: &current,
             began_open: began_open(cluster),
-            region: cluster
-                .spec
-                .standby
-                .as_ref()
-                .map(|standby| Region { uid: &uid, trusts_other: standby.issuer.is_some() }),
+            region: Region::of(cluster),
+            nonce: rand::random(),
         });
         let rejections = apply::apply(&mut client, &plan, &current).await;
         let rejections = rejections.map_err(|error: WriteError| error.to_string())?;
@@ -316,7 +280,10 @@ impl AccessReconciler {
         }));
         for access in &accesses.items {
             let reported = match results.remove(&access.uid().unwrap_or_default()) {
-                Some((GRANTED, _)) => Box::pin(self.complete_grant(access, issuer)).await,
+                Some((GRANTED, _)) => {
+                    let binding = access.uid().and_then(|uid| plan.certificate_bindings.get(&uid));
+                    Box::pin(self.complete_grant(access, binding.map(String::as_str), issuer)).await
+                }
                 Some((reason, message)) => self.write_status(access, reason, message).await,
                 None => Ok(()),
             };
@@ -324,14 +291,23 @@ impl AccessReconciler {
         }
     }
 
-    /// Maintains the certificate of a resource whose binding exists, and writes its status.
-    async fn complete_grant(&self, access: &HoldfastAccess, issuer: &Issuer<'_>) -> Result<(), String> {
-        let bound =
-            format!("the cluster has the binding {}", access_binding(&access.uid().unwrap_or_default()));
-        let issued = match (&access.spec.certificate, issuer) {
-            (None, _) => return self.write_status(access, GRANTED, bound).await,
-            (Some(wanted), Ok(issuer)) => issuer.maintain(access, wanted, now()).await,
-            (Some(_), Err(cause)) => Err(cause.clone()),
+    /// Maintains the certificate of a resource whose bindings exist, and writes its status. `binding` is that of the certificate.
+    pub(super) async fn complete_grant(
+        &self,
+        access: &HoldfastAccess,
+        binding: Option<&str>,
+        issuer: &Issuer<'_>,
+    ) -> Result<(), String> {
+        let Some((wanted, binding)) = access.spec.certificate.as_ref().zip(binding) else {
+            let binding = access_binding(&access.uid().unwrap_or_default());
+            return self
+                .write_status(access, GRANTED, format!("the cluster has the binding {binding}"))
+                .await;
+        };
+        let bound = format!("the cluster has the binding {binding}");
+        let issued = match issuer {
+            Ok(issuer) => issuer.maintain(access, wanted, binding, now()).await,
+            Err(cause) => Err(cause.clone()),
         };
         let subject = certificate::subject(access);
         let (reason, message) = match issued {
@@ -341,18 +317,18 @@ impl AccessReconciler {
                 (CERTIFICATE_UNAVAILABLE, format!("no certificate is issued: {why}"))
             }
         };
-        self.write_status(access, reason, message).await
+        self.write_status_with(access, reason, message, Some(binding)).await
     }
 
     /// Reports that the policy cannot be written, in the resources whose current generation has no result yet.
-    async fn report_unavailable(
+    pub(super) async fn report_unavailable(
         &self,
-        accesses: &AccessList,
+        accesses: &[HoldfastAccess],
         issuer: &Issuer<'_>,
         cause: &str,
         problems: &mut Vec<String>,
     ) {
-        for access in &accesses.items {
+        for access in accesses {
             let status = access.status.as_ref();
             let status = status.filter(|status| status.observed_generation == access.metadata.generation);
             let reason = status.and_then(|status| reason_of(&status.conditions, READY));
@@ -361,21 +337,34 @@ impl AccessReconciler {
                 problems.extend(self.write_status(access, CLUSTER_UNAVAILABLE, cause.to_owned()).await.err());
             } else if matches!(reason, Some(GRANTED | CERTIFICATE_PENDING))
                 && access.metadata.deletion_timestamp.is_none()
+                && let Some(binding) = status.and_then(|status| status.certificate_binding.as_deref())
             {
                 // Clients need a valid certificate and the new CA when the cluster returns.
-                problems.extend(Box::pin(self.complete_grant(access, issuer)).await.err());
+                problems.extend(Box::pin(self.complete_grant(access, Some(binding), issuer)).await.err());
             }
         }
     }
 
-    /// Writes the status if it has changed. A resource that changed meanwhile triggers another reconcile.
-    async fn write_status(
+    /// Writes the status of a resource whose certificate, if any, is not maintained.
+    pub(super) async fn write_status(
         &self,
         access: &HoldfastAccess,
         reason: &'static str,
         message: String,
     ) -> Result<(), String> {
+        self.write_status_with(access, reason, message, None).await
+    }
+
+    /// Writes the status if it has changed. A resource that changed meanwhile triggers another reconcile.
+    async fn write_status_with(
+        &self,
+        access: &HoldfastAccess,
+        reason: &'static str,
+        message: String,
+        certificate_binding: Option<&str>,
+    ) -> Result<(), String> {
         let mut status = access.status.clone().unwrap_or_default();
+        status.certificate_binding = certificate_binding.map(str::to_owned);
         let generation = access.metadata.generation;
         let is_ready = if reason == GRANTED { ConditionStatus::True } else { ConditionStatus::False };
         let value = ConditionValue { status: is_ready, reason: reason.into(), message };
