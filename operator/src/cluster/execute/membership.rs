@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use holdfast_api::client::{Answer, Client, ClientError};
-use holdfast_api::cluster::{AddMemberRequest, JoinRole, NodeId, PromoteRequest, TransferRequest};
+use holdfast_api::cluster::{AddMemberRequest, JoinRole, NodeId, NodeView, PromoteRequest, TransferRequest};
 use holdfast_api::{Applied, ErrorCode};
 
 use crate::cluster::execute::{StepContext, StepError, StepOutcome};
@@ -42,8 +42,20 @@ pub(super) async fn add(
         // It can get another node ID if it has to load the state again, so the next reconcile adds it.
         return Box::pin(super::switch::prepare_to_join(context, &client(context, slot)?)).await;
     }
+    add_at(context, &leader(context)?, slot, itself, role, log_id).await
+}
+
+/// Asks a leader to add the node in a slot.
+pub(super) async fn add_at(
+    context: StepContext<'_>,
+    leader: &Client,
+    slot: Slot,
+    itself: &NodeView,
+    role: JoinRole,
+    log_id: &str,
+) -> Result<StepOutcome, StepError> {
     let request = AddMemberRequest {
-        id: node,
+        id: itself.id,
         name: itself.name.clone(),
         api: itself.api.clone(),
         peer: itself.peer.clone(),
@@ -53,7 +65,6 @@ pub(super) async fn add(
     };
     let ip =
         pod_ip(context, slot)?.parse().map_err(|_| StepError::Stale("the pod has no valid IP address"))?;
-    let leader = leader(context)?;
     // The leader must reach the node first, and DNS may have cached that a new pod's name does not exist.
     let added = match leader.add_member_at(&request, ip).await {
         // An older leader does not know the parameter.

@@ -1,14 +1,20 @@
 //! The steps of a switch of regions.
 
+use std::time::Duration;
+
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesUnordered;
 use holdfast_api::client::Client;
+use holdfast_api::cluster::{ClusterView, JoinRole};
 use holdfast_api::succession::JoinRequest;
 use holdfast_crds::HoldfastClusterStatus;
 use holdfast_crds::cluster::{PromoteMode, RecoveryPhase, RecoveryStatus, StandbyStatus};
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use tokio::time::timeout;
 
 use super::bootstrap::status;
-use super::membership::{client, outcome};
+use super::membership::{add_at, client, outcome};
 use super::recovery::{remove_cluster_id, without_cluster};
 use super::{StepContext, StepError, StepOutcome, write_status};
 use crate::cluster::observed::{Observed, Slot};
@@ -16,6 +22,9 @@ use crate::cluster::plan::recovery::proposal::id_of;
 use crate::cluster::standby::{self, call};
 use crate::kubernetes::now;
 use crate::members::admin_token;
+
+/// The time in which the other standbys join during the switch.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Calls a standby. The status names it first, so that an operator that does not get the response calls no other.
 pub(super) async fn switch(
@@ -45,7 +54,11 @@ pub(super) async fn switch(
 
     request.dry_run = false;
     match standby.switch_over(&request).await {
-        Ok(_) => Ok(StepOutcome::Done),
+        Ok(_) => {
+            // Later steps add the standbys that this misses.
+            drop(timeout(JOIN_TIMEOUT, Box::pin(add_siblings(context, slot))).await);
+            Ok(StepOutcome::Done)
+        }
         Err(error) => {
             if call::is_refusal(&error) {
                 write_status(kube, &cluster, HoldfastClusterStatus { recovery: None, ..earlier }).await?;
@@ -53,6 +66,34 @@ pub(super) async fn switch(
             Ok(StepOutcome::Blocked(call::refusal(&error)))
         }
     }
+}
+
+/// Makes the other standbys learners of the one that has taken over. Until then they are in the Service and reject writes, so
+/// this does not wait for the next reconcile, or for the next operator.
+async fn add_siblings(context: StepContext<'_>, promoted: Slot) -> Option<()> {
+    let successor = client(context, promoted).ok()?;
+    let request = join_request(context, &successor.cluster().await.ok()?.value);
+    let siblings = standby::all(&context.observation.observed).map(|standby| standby.slot);
+    let siblings = siblings.filter(|slot| *slot != promoted && slot.0 < context.desired.size.voters());
+    let prepare = async |slot| {
+        let sibling = client(context, slot).ok()?;
+        sibling.prepare_to_join(&request).await.ok()?;
+        Some((slot, sibling.cluster().await.ok()?.value.this_node))
+    };
+    let mut prepared = FuturesUnordered::from_iter(siblings.map(prepare));
+    while let Some(sibling) = prepared.next().await {
+        let Some((slot, node)) = sibling else { continue };
+        let log_id = successor.cluster().await.ok()?.value.membership_log_id?;
+        add_at(context, &successor, slot, &node, JoinRole::Voter, &log_id).await.ok()?;
+    }
+    Some(())
+}
+
+fn join_request(context: StepContext<'_>, leader: &ClusterView) -> JoinRequest {
+    let mut request = JoinRequest::new(leader.cluster_id.clone().unwrap_or_default());
+    request.api = Some(leader.this_node.api.clone());
+    request.token = context.observation.keys.as_ref().and_then(admin_token);
+    request
 }
 
 /// Returns the status once the standby in a slot is about to be called.
@@ -106,8 +147,5 @@ pub(super) async fn prepare_to_join(
 ) -> Result<StepOutcome, StepError> {
     let leader =
         context.observation.observed.led().ok_or(StepError::Stale("the cluster no longer has a leader"))?;
-    let mut request = JoinRequest::new(leader.cluster_id.clone().unwrap_or_default());
-    request.api = Some(leader.this_node.api.clone());
-    request.token = context.observation.keys.as_ref().and_then(admin_token);
-    outcome("prepare a standby to join", standby.prepare_to_join(&request).await)
+    outcome("prepare a standby to join", standby.prepare_to_join(&join_request(context, leader)).await)
 }

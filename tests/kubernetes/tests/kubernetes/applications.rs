@@ -130,6 +130,31 @@ impl Application {
         Self::holding(kube, name).await
     }
 
+    /// Starts it with the default TTL, and with the certificate in the Secret of its name as its only credential.
+    pub(crate) async fn start_with_certificate(kube: &Kube, name: &str, endpoints: &str) -> Result<Self> {
+        let variables = [
+            ("ENDPOINT", endpoints),
+            ("CA_FILE", "/tls/ca.crt"),
+            ("CERT_FILE", "/tls/tls.crt"),
+            ("KEY_FILE", "/tls/tls.key"),
+        ];
+        let container = json!({
+            "name": "cli",
+            "image": format!("{REPOSITORY}:{TAG}"),
+            "args": ["lock", "run", name, "--", HOLDFAST, "config", "watch", "unused/"],
+            "env": variables.map(|(name, value)| json!({ "name": format!("HOLDFAST_{name}"), "value": value })),
+            "resources": { "requests": { "cpu": "50m" } },
+            "volumeMounts": [{ "name": "tls", "mountPath": "/tls" }],
+        });
+        kube.run_pod(
+            name,
+            container,
+            json!({ "volumes": [{ "name": "tls", "secret": { "secretName": name } }] }),
+        )
+        .await?;
+        Self::holding(kube, name).await
+    }
+
     async fn holding(kube: &Kube, name: &str) -> Result<Self> {
         let mut started = Self { kube: kube.clone(), name: name.to_owned(), token: 0 };
         let token = async || started.current_token().await;

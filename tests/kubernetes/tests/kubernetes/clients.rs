@@ -142,8 +142,13 @@ impl LoadPod {
 impl LoadReport {
     /// Reports the figures, and fails the suite if the gap is too long for a voluntary change.
     pub(crate) fn voluntary(self, suite: &Suite, change: &str) {
+        self.within(suite, change, VOLUNTARY_GAP_MAX);
+    }
+
+    /// The same with another limit.
+    pub(crate) fn within(self, suite: &Suite, change: &str, gap_max: Duration) {
         suite.report(&self.to_string());
-        suite.bound(&format!("longest write gap, {change}"), self.outage, VOLUNTARY_GAP_MAX);
+        suite.bound(&format!("longest write gap, {change}"), self.outage, gap_max);
     }
 }
 

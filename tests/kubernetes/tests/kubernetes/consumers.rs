@@ -103,7 +103,7 @@ async fn expect_held(cluster: &KubeCluster, locks: &[String]) -> Result<()> {
     Ok(())
 }
 
-async fn certificates(kube: &Kube, secret: &str, key: &str) -> Result<Vec<CertificateInfo>> {
+pub(crate) async fn certificates(kube: &Kube, secret: &str, key: &str) -> Result<Vec<CertificateInfo>> {
     let secret: Secret = kube.json(&["get", "secret", secret, "-o", "json"]).await?;
     let pem = secret.data.unwrap_or_default().remove(key).context("no such entry")?;
     Ok(pki::inspect(&String::from_utf8(pem.0)?)?)

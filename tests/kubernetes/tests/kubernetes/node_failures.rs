@@ -25,6 +25,8 @@ const API_SERVER_OUTAGE: Duration = Duration::from_secs(20);
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(30);
 /// The longest time for which the member on a silent Kubernetes node may stay in the Service.
 const IN_SERVICE_MAX: Duration = Duration::from_secs(10);
+/// The longest gap in a client's writes while two members cannot reach each other. It is below the default TTL.
+const PARTITION_GAP_MAX: Duration = Duration::from_secs(8);
 
 /// The Kubernetes nodes that may fail, and the one that runs the operator and the load.
 struct NodeLayout<'a> {
@@ -188,7 +190,7 @@ async fn partitioned(suite: &Suite, layout: &NodeLayout<'_>) -> Result<()> {
     nodes.heal(one, other).await?;
     went_on?;
     let healed = cluster.settled().await?;
-    suite.report(&clients.finish().await?.to_string());
+    clients.finish().await?.within(suite, "partial partition", PARTITION_GAP_MAX);
     ensure!(ids(&healed) == ids(&view), "{:?} became {:?}", ids(&view), ids(&healed));
     let now = cluster.runs().await?;
     ensure!(now == runs, "{runs:?} became {now:?}");

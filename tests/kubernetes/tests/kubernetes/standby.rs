@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 
 use crate::applications::{self, Application};
 use crate::cluster::{KubeCluster, is, is_blocked_by};
+use crate::consumers::certificates;
 use crate::examples::{self, UserShell};
 use crate::habits::{self, Git};
 use crate::helm_release::{HelmRelease, chart, values_within};
@@ -98,8 +99,7 @@ impl Region {
         .await?;
 
         let mut spec = habits::spec();
-        spec["security"] =
-            json!({ "mode": "Enforced", "tenants": ["*"], "tls": { "extraNames": [address] } });
+        spec["security"] = json!({ "mode": "Enforced", "tenants": ["*"], "clientCertificates": true, "tls": { "extraNames": [address] } });
         let cluster = KubeCluster::named(&kube, "prod");
         let git = Git::new(&cluster, spec);
         let shell = UserShell::open(&kube).await?;
@@ -117,6 +117,27 @@ impl Region {
         let standby = json!(self.cluster.read().await?.spec.standby);
         self.git.spec.borrow_mut()["standby"] = standby;
         Ok(())
+    }
+
+    /// Makes the members accept the client certificates of the other region.
+    async fn trust_clients_of(&self, other: &Self) -> Result<()> {
+        let get = ["get", "configmap", "prod-clients.ca", r"--output=jsonpath={.data.ca\.crt}"];
+        let ca = format!("--from-literal=ca.crt={}", other.cluster.kube.kubectl(&get).await?);
+        self.cluster.kube.kubectl(&["create", "configmap", "other-clients", &ca]).await?;
+        self.git.spec.borrow_mut()["security"]["clientCA"] = json!({ "configMapName": "other-clients" });
+        self.git.apply().await?;
+        let kube = &self.cluster.kube;
+        let is_bundled = async || {
+            ensure!(certificates(kube, "prod-clients.ca", "ca.crt").await?.len() == 2, "the Secret lacks it");
+            Ok(())
+        };
+        eventually("the other CA to be trusted", TIMEOUT, is_bundled).await?;
+        // A kubelet otherwise takes up to 90 s to update the Secret.
+        kube.kubectl(&["annotate", "pods", "--all", "refreshed=once"]).await.map(drop)
+    }
+
+    fn endpoints_with(&self, other: &Self) -> String {
+        format!("https://prod.{}.svc:7700,{}", self.cluster.kube.namespace(), other.url)
     }
 
     async fn promote_in_git(&self, mode: &str) -> Result<()> {
@@ -143,6 +164,7 @@ async fn follow(eu: &Region, us: &Region) -> Result<()> {
     let script = script.replace(guide, &fields).replace("https://prod.eu.example.org:7700", &eu.url);
     eu.shell.run(&script.replace("https://prod.us.example.org:7700", &us.url)).await?;
     tokio::try_join!(eu.commit(), us.commit(), eu.cluster.settled(), us.await_switch_ready())?;
+    tokio::try_join!(eu.trust_clients_of(us), us.trust_clients_of(eu))?;
     let status = us.cluster.read().await?.status.context("it has no status")?;
     ensure!(status.cluster_id.is_none() && status.standby.is_some_and(|it| it.complete_as_of.is_some()));
     Ok(())
@@ -152,9 +174,8 @@ async fn follow(eu: &Region, us: &Region) -> Result<()> {
 async fn start_holders(eu: &Region, us: &Region) -> Result<Vec<Application>> {
     let start = async |own: &Region, other: &Region, tenant: &str, name: &str| {
         let kube = own.cluster.kube.within(tenant);
-        let endpoints = format!("https://prod.{}.svc:7700,{}", own.cluster.kube.namespace(), other.url);
         let env = json!([
-            { "name": "HOLDFAST_ENDPOINT", "value": endpoints },
+            { "name": "HOLDFAST_ENDPOINT", "value": own.endpoints_with(other) },
             { "name": "HOLDFAST_TOKEN_FILE", "value": "/var/run/secrets/holdfast.dev/token" },
         ]);
         Application::start_with_env(&kube, &own.cluster, name, &env).await
@@ -164,7 +185,23 @@ async fn start_holders(eu: &Region, us: &Region) -> Result<Vec<Application>> {
         start(us, eu, SHOP, "us"),
         start(eu, us, ONLY_EU, "only")
     )?;
-    Ok(vec![first, second, third])
+    let mut holders = vec![first, second, third];
+    for (own, other, name) in [(eu, us, "eu-certificate"), (us, eu, "us-certificate")] {
+        holders.push(start_with_certificate(own, other, name).await?);
+    }
+    Ok(holders)
+}
+
+/// Starts a pod with the certificate of a `HoldfastAccess` that both regions have.
+async fn start_with_certificate(own: &Region, other: &Region, name: &str) -> Result<Application> {
+    let home = own.cluster.kube.namespace();
+    let spec = json!({ "clusterRef": "prod", "clusterNamespace": home, "role": "user", "certificate": { "secretName": name } });
+    let shops = [own, other].map(|region| region.cluster.kube.within(SHOP));
+    tokio::try_join!(
+        applications::grant(&shops[0], name, &spec),
+        applications::grant(&shops[1], name, &spec)
+    )?;
+    Application::start_with_certificate(&shops[0], name, &own.endpoints_with(other)).await
 }
 
 async fn there_and_back(
@@ -323,6 +360,10 @@ async fn by_force(suite: &Suite, old: &Region, new: &Region) -> Result<()> {
     old.cluster.edit(&json!({ "hibernate": false })).await?;
     new.cluster.until("to retire its old primary", |resource| is(resource, "PrimaryRetired")).await?;
     old.cluster.kube.wait(&old.cluster.object(), "jsonpath={.status.phase}=Retired", TIMEOUT).await?;
+    let has_settled = |it: &HoldfastCluster| {
+        is_blocked_by(it, "Retired") && !is(it, "Reconciling") && !is(it, "Progressing")
+    };
+    old.cluster.until("to report that it is replaced", has_settled).await?;
 
     // Git has the manifest from before there was a standby.
     let kube = &old.cluster.kube;

@@ -126,6 +126,27 @@ impl ClusterModel {
         }
         self.bootstrap_cluster(slot.0, &cluster_id);
         self.other.as_mut().unwrap().successor = Some((cluster_id, is_planned));
+        // Only some of the others join in the same step.
+        for sibling in 0..self.desired.size.voters() {
+            if sibling != slot.0 && self.number().is_multiple_of(2) {
+                self.add_sibling(sibling);
+            }
+        }
+    }
+
+    fn add_sibling(&mut self, slot: u32) {
+        self.elect();
+        let Some(log_id) = self.membership().map(|members| members.log_id.clone()) else { return };
+        let Some(node) = self.running().find(|(other, _)| *other == slot).and_then(|(_, disk)| disk.node)
+        else {
+            return;
+        };
+        self.prepare_to_join(slot);
+        let name = holdfast_crds::names::pod(&self.desired.identity.name, slot);
+        self.change_members(&log_id, |members| {
+            members.learners.insert(node);
+            members.names.insert(node, name);
+        });
     }
 
     pub(super) fn prepare_to_join(&mut self, slot: u32) {
