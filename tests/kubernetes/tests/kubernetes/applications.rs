@@ -134,6 +134,7 @@ impl Application {
     pub(crate) async fn start_with_certificate(kube: &Kube, name: &str, endpoints: &str) -> Result<Self> {
         let variables = [
             ("ENDPOINT", endpoints),
+            ("NAMESPACE", kube.namespace()),
             ("CA_FILE", "/tls/ca.crt"),
             ("CERT_FILE", "/tls/tls.crt"),
             ("KEY_FILE", "/tls/tls.key"),
