@@ -6,7 +6,7 @@ use holdfast_api::terminal::printable;
 use holdfast_core::domain::Level;
 use holdfast_runtime::tls::AccessMode;
 
-use super::primary::{Sibling, serving_endpoints, siblings};
+use super::primary::{Sibling, serving_endpoints, siblings, still_follows};
 use super::{Problem, was_promoted};
 use crate::config::StandbyConfig;
 use crate::ports::MemberListeners;
@@ -97,7 +97,7 @@ impl<'a> Checks<'a> {
     /// may have more writes. The caller must hold [`super::Following::switching`].
     pub(crate) async fn has_no_rival(&mut self, service: &Service, config: &StandbyConfig) {
         // In this order, the later of two standbys that switch at once finds the other still switching, or serving.
-        let siblings = siblings(service, config).await;
+        let (siblings, is_following) = tokio::join!(siblings(service, config), still_follows(service));
         let serving = serving_endpoints(service, config).await;
         let listed = |is_so: fn(&Sibling) -> bool| {
             let endpoints = siblings.iter().filter(|it| is_so(it)).map(|it| it.endpoint.as_str());
@@ -111,6 +111,11 @@ impl<'a> Checks<'a> {
                 "a cluster still serves at {}; stop it first, or if this standby follows it, switch without --force",
                 serving.join(", ")
             ))
+        } else if is_following {
+            Some(
+                "this standby still follows its primary; stop that first, or switch without --force"
+                    .to_owned(),
+            )
         } else if let Some(copy) = copy {
             Some(format!(
                 "the primary has a successor, cluster {}, which this standby cannot ask; stop that first",

@@ -154,6 +154,15 @@ pub(super) async fn serving_endpoints(service: &Service, config: &StandbyConfig)
     join_all(known.into_iter().map(serves)).await.into_iter().flatten().collect()
 }
 
+/// Returns whether an active primary confirms a new poll. That uses an open connection, which can work although new ones fail.
+pub(super) async fn still_follows(service: &Service) -> bool {
+    let mut progress = service.following.progress.subscribe();
+    tokio::select! {
+        caught_up = tokio::time::timeout(ASK_TIMEOUT, service.following.catch_up()) => caught_up.is_ok() && !service.raft.is_retired(),
+        _ = progress.wait_for(|progress| progress.problem.is_some()) => false,
+    }
+}
+
 /// Another standby of the same primary.
 pub(super) struct Sibling {
     pub(super) endpoint: String,

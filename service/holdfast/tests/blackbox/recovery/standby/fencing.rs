@@ -7,6 +7,7 @@ use anyhow::{Context, Result, ensure};
 use holdfast_api::access::Binding;
 use holdfast_api::client::Client;
 use holdfast_api::cluster::NodeId;
+use holdfast_api::query::ListQuery;
 use holdfast_api::succession::{ReplacedNotice, SuccessorView, SwitchoverRequest};
 use holdfast_tests::harness::{
     AccessMode, Binary, Cluster, NodeOptions, Polled, Scratch, Security, Shell, poll,
@@ -245,6 +246,7 @@ async fn a_forced_switch_keeps_the_bindings_of_a_controller_which_a_standby_list
         other => Polled::NotYet(format!("{other:?}")),
     })
     .await?;
+    ensure!(!stale.list_namespaces(&ListQuery::default()).await?.value.items.is_empty());
     let confirmed = standby.with_deadline(Duration::from_millis(300)).list_records::<Binding>().await;
     ensure!(confirmed.is_err(), "a standby has passed its copy off as current");
 

@@ -7,6 +7,8 @@ use holdfast_api::client::Client;
 use holdfast_api::query::ReadQuery;
 use holdfast_api::succession::SwitchoverRequest;
 use holdfast_tests::harness::{Cluster, NodeOptions, Scratch, Shell};
+use tokio::io::copy_bidirectional;
+use tokio::net::{TcpListener, TcpStream};
 
 use super::switchover::{check_returns_retired, following, switchover, wait_ended};
 use super::{flags, start, stores, wait_caught_up, wait_cause};
@@ -289,4 +291,29 @@ async fn a_client_of_a_forced_successor_never_uses_an_earlier_one_that_it_did_no
     forced.node_mut(0).start()?;
     wait_ended(&planned, 0).await?;
     check_value(&both, "key", "new").await
+}
+
+#[tokio::test]
+async fn a_forced_switch_is_refused_while_an_old_connection_to_the_primary_works() -> Result<()> {
+    // Nothing listens at the address that the standby finds in the state.
+    let args = vec!["--advertise-host".to_owned(), "127.0.0.77".to_owned()];
+    let primary = Cluster::start_with(1, &NodeOptions { args, env: Vec::new() }).await?;
+    let target = primary.nodes()[0].api_url().replace("http://", "");
+    let listener = TcpListener::bind("127.0.0.1:0").await?;
+    let endpoint = format!("http://{}", listener.local_addr()?);
+    let accepts = async move {
+        while let Ok((mut from, _)) = listener.accept().await {
+            let mut to = TcpStream::connect(&target).await?;
+            tokio::spawn(async move { copy_bidirectional(&mut from, &mut to).await });
+        }
+        anyhow::bail!("the relay has failed")
+    };
+    let standby = tokio::select! {
+        standby = following(std::slice::from_ref(&endpoint), &[]) => standby,
+        failed = accepts => failed,
+    }?;
+    let error =
+        refusal(&Shell::without_endpoint()?, 4, &switchover(&standby.endpoints(), &["--force"])).await?;
+    ensure!(error.contains("still follows"), "{error}");
+    Ok(())
 }
