@@ -52,6 +52,8 @@ pub(super) enum StoreState {
     NoCluster,
     /// The `HoldfastCluster` is being deleted.
     ClusterDeleting,
+    /// The cluster is a standby, so the resources of the other region manage its keys.
+    Standby,
     /// The cluster did not respond. Holds the cause.
     Unavailable(String),
     /// The Holdfast namespace does not exist.
@@ -84,6 +86,8 @@ pub(super) struct ConfigInput {
     pub(super) last_synced: Option<SyncedVersion>,
     /// The name of an older resource for the same key.
     pub(super) older: Option<String>,
+    /// Whether the cluster has `spec.standby`, so that this resource can have a twin in the other region.
+    pub(super) has_two_regions: bool,
     /// The tags of younger resources for the same key.
     pub(super) younger: Vec<String>,
     pub(super) wanted: Result<TypedValue, SyncProblem>,
@@ -246,6 +250,8 @@ pub(super) enum ReleaseReason {
     Duplicate,
     /// The cluster does not exist or is being deleted.
     ClusterGone,
+    /// The other region is active.
+    Standby,
     /// The store has another history ID, so its value was not written for this resource.
     HistoryChanged,
     /// Another client wrote the current value.
@@ -260,6 +266,7 @@ impl ReleaseReason {
             Self::HistoryChanged => Some(
                 "the key was not deleted: the cluster was restored or recreated after the value was written",
             ),
+            Self::Standby => Some("the key was not deleted: the resources of the active region manage it"),
             Self::Changed => Some("the key was not deleted: its current value was written by another client"),
         }
     }
@@ -276,7 +283,9 @@ enum ValueOwner {
 impl ValueOwner {
     fn of(found: &StoredValue, input: &ConfigInput, observed: &KeyObservation) -> Self {
         // If the response to a write or the status was lost, only the tag identifies the value as ours.
-        let is_tagged = found.managed_by.as_deref() == Some(input.owner.as_str());
+        let is_own =
+            |tag: &str| tag == input.owner || (input.has_two_regions && are_twins(tag, &input.owner));
+        let is_tagged = found.managed_by.as_deref().is_some_and(is_own);
         match &input.last_synced {
             Some(last_synced) if last_synced.history != observed.history => Self::Drifted,
             Some(last_synced) if last_synced.revision == found.revision || is_tagged => Self::Ours,
@@ -323,6 +332,10 @@ fn desired_and_observed(input: &ConfigInput) -> Result<(&TypedValue, &KeyObserva
         StoreState::ClusterDeleting => {
             (SyncReason::ClusterNotFound, "the HoldfastCluster is being deleted".to_owned())
         }
+        StoreState::Standby => (
+            SyncReason::ClusterUnavailable,
+            "the cluster is a standby; this resource takes effect when its region is active".to_owned(),
+        ),
         StoreState::Unavailable(why) => {
             (SyncReason::ClusterUnavailable, format!("the cluster is unavailable: {why}"))
         }
@@ -411,6 +424,7 @@ fn decide_deletion(input: &ConfigInput) -> ConfigAction {
         StoreState::NoCluster | StoreState::ClusterDeleting => {
             return ConfigAction::RemoveFinalizer(ReleaseReason::ClusterGone);
         }
+        StoreState::Standby => return ConfigAction::RemoveFinalizer(ReleaseReason::Standby),
         StoreState::NoNamespace => return ConfigAction::RemoveFinalizer(ReleaseReason::Gone),
         StoreState::Unavailable(why) => return wait(SyncReason::ClusterUnavailable, why),
         StoreState::Refused(why) => return wait(SyncReason::Refused, why),
@@ -431,6 +445,12 @@ pub(super) fn tag(cluster_uid: &str, namespace: &str, name: &str) -> String {
     let tag = |name: &str| format!("holdfast.dev/{cluster_uid}/{namespace}/{name}");
     let whole = tag(name);
     if whole.len() <= TAG_BYTES_MAX { whole } else { tag(&sha256(name.as_bytes())) }
+}
+
+/// Whether two tags are those of resources with one namespace and name, in any regions.
+fn are_twins(one: &str, other: &str) -> bool {
+    let [one, other] = [one, other].map(|tag| Some(tag.strip_prefix("holdfast.dev/")?.split_once('/')?.1));
+    one.is_some() && one == other
 }
 
 /// Returns the idempotency key of a write. It includes the replaced revision or, for a new key, the revision

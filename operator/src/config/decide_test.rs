@@ -55,6 +55,7 @@ fn input(store: StoreState) -> ConfigInput {
         has_finalizer: true,
         last_synced: None,
         older: None,
+        has_two_regions: false,
         younger: Vec::new(),
         wanted: Ok(value("red")),
         store,
@@ -266,4 +267,22 @@ fn the_owner_tag_fits_its_limit_for_any_name() {
 fn recreating_a_key_uses_a_new_idempotency_key() {
     assert_eq!(idempotency_key("u", 3, Some(7), 20), "u-3-7");
     assert_eq!(idempotency_key("u", 3, None, 20), "u-3-20");
+}
+
+#[test]
+fn the_value_of_its_twin_in_the_other_region_is_its_own() {
+    for (has_two_regions, name, is_own) in
+        [(true, "color", true), (true, "other", false), (false, "color", false)]
+    {
+        let store = observed(Some(("blue", 7, Some(&tag("eu", "apps", name)))));
+        let action =
+            decide(&ConfigInput { owner: tag("us", "apps", "color"), has_two_regions, ..input(store) });
+        assert_eq!(matches!(action, ConfigAction::Write { .. }), is_own, "{action:?}");
+    }
+}
+
+#[test]
+fn a_resource_of_a_standby_can_be_deleted_and_leaves_its_key() {
+    let action = decide(&ConfigInput { is_deleting: true, ..input(StoreState::Standby) });
+    assert_eq!(action, ConfigAction::RemoveFinalizer(ReleaseReason::Standby));
 }

@@ -179,6 +179,7 @@ impl ConfigModel {
             has_finalizer: resource.has_finalizer,
             last_synced: resource.last_synced.clone(),
             older: None,
+            has_two_regions: false,
             younger: Vec::new(),
             wanted: Ok(value(resource.wanted)),
             store: if self.is_up {

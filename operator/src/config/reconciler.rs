@@ -175,6 +175,7 @@ impl ConfigReconciler {
         let cluster =
             clusters.get_opt(&target.cluster_ref).await.map_err(failed("read the HoldfastCluster"))?;
         let cluster_uid = cluster.as_ref().and_then(ResourceExt::uid).unwrap_or_default();
+        let has_two_regions = cluster.as_ref().is_some_and(|cluster| cluster.spec.standby.is_some());
         let wanted = source::wanted(&self.kube, config).await?;
         let (store, connection) = match cluster {
             None => {
@@ -187,6 +188,11 @@ impl ConfigReconciler {
             // Its Service may not exist yet, and DNS would cache that for every client.
             Some(cluster) if cluster.status.as_ref().is_none_or(|status| status.conditions.is_empty()) => {
                 (StoreState::Unavailable("the operator has not created it yet".to_owned()), None)
+            }
+            Some(HoldfastCluster { status: Some(status), .. })
+                if has_two_regions && status.cluster_id.is_none() =>
+            {
+                (StoreState::Standby, None)
             }
             Some(cluster) => match self.connections.get(&self.kube, &cluster).await {
                 Ok(connection) => {
@@ -205,6 +211,7 @@ impl ConfigReconciler {
             has_finalizer: config.finalizers().iter().any(|finalizer| finalizer == FINALIZER),
             last_synced: status::last_synced(config),
             older,
+            has_two_regions,
             younger: younger.iter().map(|name| tag(&cluster_uid, &namespace, name)).collect(),
             wanted,
             store,
