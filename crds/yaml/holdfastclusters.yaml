@@ -1177,9 +1177,9 @@ spec:
                       ignore:
                         description: Checks whose failure does not stop the switch.
                         items:
-                          pattern: ^(access|apis|primary|newest)$
+                          pattern: ^(access|apis|grants|trust|primary|newest)$
                           type: string
-                        maxItems: 4
+                        maxItems: 6
                         type: array
                       mode:
                         description: |-
@@ -1486,6 +1486,7 @@ spec:
                   - `ChecksPass` (True): A dry run has passed within the last minute.
                   - `CheckFails` (False): It has failed. The message gives the cause.
                   - `NotFollowing` (False): No standby follows the primary.
+                  - `Requested` (False): `spec.standby.promote` asks for a switch already.
 
                   `Encrypted`: All data is encrypted with the first key. Present only with
                   `spec.encryption`.
@@ -2203,6 +2204,15 @@ spec:
                     default: ''
                     description: ID of the primary.
                     type: string
+                  refusal:
+                    description: The reason for that refusal.
+                    nullable: true
+                    type: string
+                  refusedGeneration:
+                    description: The `metadata.generation` whose forced promotion was refused. That is not tried again.
+                    format: int64
+                    nullable: true
+                    type: integer
                   revision:
                     default: 0
                     description: The revision that it has.

@@ -20,6 +20,8 @@ const STALE_RETRY: Duration = Duration::from_secs(1);
 const FAILURE_RETRY: Duration = Duration::from_secs(15);
 /// The API server's limit for the note of an event.
 pub(crate) const NOTE_BYTES_MAX: usize = 1_024;
+/// Its limit for the action.
+pub(crate) const ACTION_BYTES_MAX: usize = 128;
 
 /// The context of the `HoldfastConfig` and `HoldfastBackup` controllers.
 #[derive(Clone)]
@@ -71,8 +73,10 @@ pub(crate) async fn publish_event(
     reason: &str,
     note: &str,
 ) {
+    // Events with the same action are merged, and keep the note of the first.
+    let action = truncate(note, ACTION_BYTES_MAX).to_owned();
     let note = Some(truncate(note, NOTE_BYTES_MAX).to_owned());
-    let event = Event { type_, reason: reason.to_owned(), note, action: reason.to_owned(), secondary: None };
+    let event = Event { type_, reason: reason.to_owned(), note, action, secondary: None };
     if let Err(error) = recorder.publish(&event, about).await {
         tracing::debug!(%error, reason, "failed to write an event");
     }

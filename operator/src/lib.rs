@@ -17,6 +17,7 @@ mod access;
 pub mod backup;
 mod cluster;
 pub mod config;
+mod other_region;
 pub mod plugin;
 
 pub mod args;

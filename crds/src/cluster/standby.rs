@@ -97,7 +97,7 @@ pub struct PromoteSpec {
     pub cluster_id: Option<String>,
     /// Checks whose failure does not stop the switch.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    #[schemars(length(max = 4), inner(regex(pattern = "^(access|apis|primary|newest)$")))]
+    #[schemars(length(max = 6), inner(regex(pattern = "^(access|apis|grants|trust|primary|newest)$")))]
     pub ignore: Vec<String>,
     /// Seconds for which a forced promotion grants no session or lock. Defaults to the
     /// longest TTL plus lock delay among the copied sessions, and at least 30.
@@ -144,4 +144,10 @@ pub struct StandbyStatus {
     /// ID of the cluster that this resource ran before it became a standby.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub former_cluster_id: Option<String>,
+    /// The `metadata.generation` whose forced promotion was refused. That is not tried again.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub refused_generation: Option<i64>,
+    /// The reason for that refusal.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub refusal: Option<String>,
 }

@@ -257,6 +257,7 @@ pub struct HoldfastClusterStatus {
     /// - `ChecksPass` (True): A dry run has passed within the last minute.
     /// - `CheckFails` (False): It has failed. The message gives the cause.
     /// - `NotFollowing` (False): No standby follows the primary.
+    /// - `Requested` (False): `spec.standby.promote` asks for a switch already.
     ///
     /// `Encrypted`: All data is encrypted with the first key. Present only with
     /// `spec.encryption`.

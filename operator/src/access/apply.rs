@@ -84,8 +84,7 @@ pub(super) async fn read(client: &Client) -> Result<Policy, ClientError> {
     }
 }
 
-/// Reads only the records, which a standby lists too for a client with stale reads.
-pub(super) async fn read_records(client: &Client) -> Result<Policy, ClientError> {
+async fn read_records(client: &Client) -> Result<Policy, ClientError> {
     let mut records = Vec::new();
     records.extend(Box::pin(client.list_records()).await?.value.items.into_iter().map(PolicyRecord::Binding));
     records.extend(Box::pin(client.list_records()).await?.value.items.into_iter().map(PolicyRecord::Role));

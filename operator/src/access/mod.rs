@@ -6,13 +6,13 @@
 //! | `queue` | Watches Kubernetes, and schedules one reconcile at a time for each cluster. |
 //! | `reconciler` | Reconciles one cluster, and writes the status of its `HoldfastAccess` resources. |
 //! | `observe` | Reads the namespaces and the `HoldfastAccess` resources. |
-//! | `plan` | Computes the desired policy. Pure. |
+//! | `plan`, `planned` | Compute the desired policy. The first is pure. |
 //! | `records` | The policy records, their names and their ownership. |
 //! | `apply` | Makes the cluster's policy equal to a plan. |
 //! | `trust` | Writes the ConfigMaps with the CA and the endpoint. |
 //! | `certificate`, `key_store` | Write the Secrets with client certificates. |
-//! | `certificate_binding` | Finds the binding on which such a certificate depends. Pure. |
-//! | `standby` | Gives pods their ConfigMaps and certificates while the other region is active. |
+//! | `certificate_binding` | The binding on which such a certificate depends. Pure. |
+//! | `regions`, `standby` | The part of a region while the other one is active. The first is pure. |
 //!
 //! The controller changes only records and ConfigMaps that it wrote. It keeps whatever belongs to an object that it
 //! cannot read, so a failed request to the API server never revokes access.
@@ -23,9 +23,11 @@ mod certificate_binding;
 mod key_store;
 mod observe;
 mod plan;
+mod planned;
 mod queue;
 mod reconciler;
 mod records;
+mod regions;
 mod standby;
 mod trust;
 
@@ -35,6 +37,7 @@ mod policy_test;
 use tokio_util::sync::CancellationToken;
 
 use crate::access::reconciler::AccessReconciler;
+pub(crate) use crate::access::standby::{SwitchOutlook, switch_outlook};
 pub(crate) use crate::access::trust::pending;
 use crate::controller::ControllerContext;
 
@@ -55,6 +58,11 @@ struct ClusterKey {
 }
 
 impl ClusterKey {
+    fn of_cluster(cluster: &holdfast_crds::HoldfastCluster) -> Self {
+        let metadata = cluster.metadata.clone();
+        Self { namespace: metadata.namespace.unwrap_or_default(), name: metadata.name.unwrap_or_default() }
+    }
+
     /// Returns the cluster that a `HoldfastAccess` refers to.
     fn of_access(access: &holdfast_crds::HoldfastAccess) -> Self {
         let namespace = access.spec.cluster_namespace.as_ref().or(access.metadata.namespace.as_ref());

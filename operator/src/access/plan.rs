@@ -14,7 +14,11 @@ use crate::access::{certificate, certificate_binding};
 
 /// The Holdfast namespace of the pods in the cluster's own Kubernetes namespace.
 pub(super) const DEFAULT_NAMESPACE: &str = "default";
-/// The name of a role without rules, which records that the cluster has been open. Backups and standbys have it too, so the
+/// The marker of a cluster with `spec.standby`. Only such a one keeps the certificates of another region.
+const TWO_REGIONS: &str = "k8s-two-regions";
+/// The marker of one that cannot reach the other region with those settings, so that its pods could not follow a switch.
+const UNREACHED: &str = "k8s-standby-unreached";
+/// The marker that records that the cluster has been open. Backups and standbys have it too, so the
 /// clients of a copy stay in the same Holdfast namespace.
 const BEGAN_OPEN: &str = "k8s-began-open";
 /// Limit of the `HoldfastAccess` resources of one tenant for one cluster. Those with a certificate count first, then the oldest.
@@ -32,6 +36,8 @@ const CLUSTER_ROLES: [&str; 3] = ["monitor", "backup", "admin"];
 pub(super) struct PlanInputs<'a> {
     /// The cluster's Kubernetes namespace.
     pub(super) home: &'a str,
+    /// The UID of its resource.
+    pub(super) uid: &'a str,
     pub(super) security: &'a SecuritySpec,
     /// The Holdfast namespaces of the etcd and ZooKeeper APIs.
     pub(super) api_namespaces: &'a BTreeSet<String>,
@@ -123,6 +129,22 @@ pub(super) fn records_open_past(policy: &Policy) -> bool {
     policy.contains_key(&(PolicyKind::Role, BEGAN_OPEN.to_owned()))
 }
 
+pub(super) fn records_unreached(policy: &Policy) -> bool {
+    policy.contains_key(&(PolicyKind::Role, UNREACHED.to_owned()))
+}
+
+pub(super) fn records_two_regions(policy: &Policy) -> bool {
+    policy.contains_key(&(PolicyKind::Role, TWO_REGIONS.to_owned()))
+}
+
+/// Returns the UID of the Kubernetes namespace that a tenant's data belongs to.
+pub(super) fn tenant_uid<'a>(policy: &'a Policy, name: &str) -> Option<&'a str> {
+    let Some(PolicyRecord::Quota(quota)) = policy.get(&(PolicyKind::Quota, tenant_record(name))) else {
+        return None;
+    };
+    quota.tenant_uid.as_deref()
+}
+
 pub(super) fn has_tenant(policy: &Policy, name: &str) -> bool {
     policy.contains_key(&(PolicyKind::Binding, tenant_record(name)))
 }
@@ -134,14 +156,13 @@ fn service_accounts(namespace: &str) -> String {
 pub(super) fn plan(inputs: &PlanInputs<'_>) -> PolicyPlan {
     let mut plan = PolicyPlan { groups: vec![home_group(inputs.home)], ..PolicyPlan::default() };
     plan.groups.extend(inputs.security.issuers.iter().map(issuer_group));
-    if inputs.began_open || records_open_past(inputs.current) {
-        let role = Role {
-            name: BEGAN_OPEN.to_owned(),
-            rules: Vec::new(),
-            managed_by: Some(Origin::Cluster.managed_by()),
-        };
-        plan.groups.push(RecordGroup { origin: Origin::Cluster, records: vec![PolicyRecord::Role(role)] });
-    }
+    let has_certificates = inputs.accesses.items.iter().any(|access| access.spec.certificate.is_some());
+    let markers = [
+        (BEGAN_OPEN, inputs.began_open || records_open_past(inputs.current)),
+        (TWO_REGIONS, inputs.region.is_some()),
+        (certificate_binding::ROLE, has_certificates || inputs.region.is_some()),
+    ];
+    plan.groups.extend(markers.into_iter().filter(|(_, is_set)| *is_set).map(|(name, _)| marker_group(name)));
     plan.revokes_last = inputs.region.is_some();
     for (name, namespace) in inputs.namespaces.iter().filter(|(name, _)| *name != inputs.home) {
         let uid = match namespace {
@@ -160,9 +181,8 @@ pub(super) fn plan(inputs: &PlanInputs<'_>) -> PolicyPlan {
     let mut accesses: Vec<&HoldfastAccess> = inputs.accesses.items.iter().collect();
     accesses.retain(|access| access.metadata.deletion_timestamp.is_none());
     // A certificate that is in use comes first, so that an edit of an older resource cannot take its place.
-    accesses.sort_by_cached_key(|access| {
-        (inputs.certificate_binding(access).is_none(), access.creation_timestamp(), access.uid())
-    });
+    accesses
+        .sort_by_key(|access| (!inputs.has_certificate(access), access.creation_timestamp(), access.uid()));
     let mut usage: BTreeMap<String, TenantUsage> = BTreeMap::new();
     for access in accesses {
         let namespace = access.namespace().unwrap_or_default();
@@ -180,12 +200,14 @@ pub(super) fn plan(inputs: &PlanInputs<'_>) -> PolicyPlan {
         };
         match target {
             Ok(target) => {
-                let of_certificate = access.spec.certificate.as_ref().map(|_| {
-                    let found = inputs.certificate_binding(access).map(str::to_owned);
-                    found.unwrap_or_else(|| certificate_binding::new_name(access, inputs.nonce))
-                });
-                plan.groups.push(access_group(access, target, of_certificate.as_deref(), inputs));
-                plan.certificate_bindings.extend(access.uid().zip(of_certificate));
+                let mut group = access_group(access, target, inputs);
+                if access.spec.certificate.is_some() {
+                    let binding =
+                        certificate_binding::wanted(inputs.current, access, inputs.uid, inputs.nonce);
+                    plan.certificate_bindings.insert(access.uid().unwrap_or_default(), binding.name.clone());
+                    group.records.push(PolicyRecord::Binding(binding));
+                }
+                plan.groups.push(group);
             }
             Err(reason) => drop(plan.ineligible.insert(access.uid().unwrap_or_default(), reason)),
         }
@@ -212,7 +234,7 @@ impl PlanInputs<'_> {
     /// data of a deleted one.
     fn may_have_namespace(&self, name: &str, uid: &str) -> bool {
         let is_local = |recorded: &str| recorded.split('@').next() == Some(uid);
-        let is_own = self.tenant_uid(name).is_some_and(is_local) || self.is_of_other_region(name);
+        let is_own = tenant_uid(self.current, name).is_some_and(is_local) || self.is_of_other_region(name);
         let is_new = !self.has_namespace(name) && name != DEFAULT_NAMESPACE;
         self.is_named(name) || ((is_own || is_new) && !self.is_reserved(name))
     }
@@ -221,17 +243,9 @@ impl PlanInputs<'_> {
         self.region.map_or_else(|| uid.to_owned(), |region| format!("{uid}@{}", region.uid))
     }
 
-    fn tenant_uid(&self, name: &str) -> Option<&str> {
-        let Some(PolicyRecord::Quota(quota)) = self.current.get(&(PolicyKind::Quota, tenant_record(name)))
-        else {
-            return None;
-        };
-        quota.tenant_uid.as_deref()
-    }
-
     /// Whether a tenant had its rights in the other region at the switch. Namespaces of one name are one tenant in both.
     fn is_of_other_region(&self, name: &str) -> bool {
-        let Some((region, recorded)) = self.region.zip(self.tenant_uid(name)) else { return false };
+        let Some((region, recorded)) = self.region.zip(tenant_uid(self.current, name)) else { return false };
         has_tenant(self.current, name) && !region.has_recorded(recorded)
     }
 
@@ -241,8 +255,8 @@ impl PlanInputs<'_> {
         is_selected && self.region.is_some_and(|region| region.trusts_other) && self.is_of_other_region(name)
     }
 
-    fn certificate_binding(&self, access: &HoldfastAccess) -> Option<&str> {
-        certificate_binding::find(self.current, access, self.region)
+    fn has_certificate(&self, access: &HoldfastAccess) -> bool {
+        self.current.contains_key(&(PolicyKind::Quota, access_binding(&access.uid().unwrap_or_default())))
     }
 
     fn is_named(&self, name: &str) -> bool {
@@ -266,7 +280,9 @@ impl PlanInputs<'_> {
                 !self.has_namespace(&name) && !self.is_unreadable(&name)
             }
             Some(Origin::Tenant(name)) => !self.is_unreadable(&name) && !self.stays_remote(&name),
-            Some(Origin::Access { namespace, .. }) => {
+            // The operator of the other region deletes its own.
+            Some(Origin::Certificate { cluster, .. }) if cluster != self.uid => self.region.is_none(),
+            Some(Origin::Access { namespace, .. } | Origin::Certificate { namespace, .. }) => {
                 let is_watched = self.namespaces.get(&namespace) != Some(&TenantNamespace::Unwatched);
                 let may_grant = namespace == self.home || (is_watched && plan.tenants.contains(&namespace));
                 !may_grant || (self.accesses.is_complete_in(&namespace) && !self.is_unreadable(&namespace))
@@ -297,6 +313,22 @@ fn home_group(home: &str) -> RecordGroup {
     };
     let records = vec![PolicyRecord::Quota(quota), user_binding(name, home, DEFAULT_NAMESPACE, &origin)];
     RecordGroup { origin, records }
+}
+
+impl PolicyPlan {
+    /// Adds that the other region cannot be reached, which that reads from its copy of the policy.
+    pub(super) fn mark_unreached(&mut self) {
+        self.stale.retain(|(kind, name)| *kind != PolicyKind::Role || name != UNREACHED);
+        self.groups.push(marker_group(UNREACHED));
+    }
+}
+
+/// Returns a role that only records a fact. A role needs a rule, so it allows reading the key of its own name.
+fn marker_group(name: &str) -> RecordGroup {
+    let rule = Rule { verb: Verb::Read, resource: Resource::Keys, name: name.to_owned() };
+    let role =
+        Role { name: name.to_owned(), rules: vec![rule], managed_by: Some(Origin::Cluster.managed_by()) };
+    RecordGroup { origin: Origin::Cluster, records: vec![PolicyRecord::Role(role)] }
 }
 
 fn issuer_group(spec: &IssuerSpec) -> RecordGroup {
@@ -387,15 +419,10 @@ fn tenant_target<'a>(
     Err(Ineligible::NotAllowed(excess))
 }
 
-fn access_group(
-    access: &HoldfastAccess,
-    target: &str,
-    of_certificate: Option<&str>,
-    inputs: &PlanInputs<'_>,
-) -> RecordGroup {
+fn access_group(access: &HoldfastAccess, target: &str, inputs: &PlanInputs<'_>) -> RecordGroup {
     let uid = access.uid().unwrap_or_default();
     let name = access_binding(&uid);
-    let origin = Origin::Access { namespace: access.namespace().unwrap_or_default(), uid: uid.clone() };
+    let origin = Origin::Access { namespace: access.namespace().unwrap_or_default(), uid };
     let managed_by = Some(origin.managed_by());
     let mut records = Vec::new();
     let role = access.spec.role.clone().unwrap_or_else(|| {
@@ -405,32 +432,38 @@ fn access_group(
         records.push(PolicyRecord::Role(Role { name: name.clone(), rules, managed_by: managed_by.clone() }));
         name
     });
-    let subject = certificate::subject(access);
-    let listed = access.spec.subjects.iter().filter(|it| of_certificate.is_none() || **it != subject);
-    // A certificate from 0.3.0 names the same binding as the other subjects have.
-    let mut bindings: BTreeMap<&str, Vec<String>> = BTreeMap::new();
-    for (binding, subject) in listed.map(|it| (name.as_str(), it)).chain(of_certificate.zip(Some(&subject))) {
-        bindings.entry(binding).or_default().push(subject.clone());
+    let mut bindings = BTreeMap::from([(name.clone(), access.spec.subjects.clone())]);
+    if access.spec.certificate.is_some() {
+        let subject = certificate::subject(access);
+        // It gets the limits of the ServiceAccounts of its namespace.
+        let quota = if access.namespace().as_deref() == Some(inputs.home) {
+            Quota {
+                account: Some(subject.clone()),
+                unlimited: true,
+                managed_by: managed_by.clone(),
+                ..Quota::default()
+            }
+        } else {
+            account_quota(subject.clone(), inputs.security, &origin)
+        };
+        records.push(PolicyRecord::Quota(Quota { name: name.clone(), ..quota }));
+        // Certificates from 0.3.0 are valid while the first binding has their subject. So that may keep it, but never gets it back.
+        let first = inputs.current.get(&(PolicyKind::Binding, name.clone()));
+        let is_kept =
+            matches!(first, Some(PolicyRecord::Binding(first)) if first.subjects.contains(&subject));
+        bindings.values_mut().for_each(|subjects| subjects.retain(|other| *other != subject));
+        bindings.entry(if is_kept { name } else { format!("{name}-certificate") }).or_default().push(subject);
+        bindings.retain(|_, subjects| !subjects.is_empty());
     }
     records.extend(bindings.into_iter().map(|(name, subjects)| {
         PolicyRecord::Binding(Binding {
-            name: name.to_owned(),
+            name,
             role: role.clone(),
             subjects,
             namespace: target.to_owned(),
             managed_by: managed_by.clone(),
         })
     }));
-    if let Some(name) = of_certificate {
-        // It gets the limits of the ServiceAccounts of its namespace.
-        let quota = if access.namespace().as_deref() == Some(inputs.home) {
-            Quota { account: Some(subject), unlimited: true, managed_by, ..Quota::default() }
-        } else {
-            account_quota(subject, inputs.security, &origin)
-        };
-        let tenant_uid = inputs.region.map(|_| inputs.recorded_uid(&uid));
-        records.push(PolicyRecord::Quota(Quota { name: name.to_owned(), tenant_uid, ..quota }));
-    }
     RecordGroup { origin, records }
 }
 

@@ -14,6 +14,7 @@ use crate::access::plan::{
     TENANT_CERTIFICATES_MAX, plan,
 };
 use crate::access::records::{Policy, PolicyKind, PolicyRecord, RecordKey};
+use crate::access::regions::Comparison;
 
 const HOME: &str = "user default sa:data/*";
 const SHOP: &str = "user shop sa:shop/*";
@@ -36,6 +37,9 @@ impl PolicyWriter for TestCluster {
     async fn put(&mut self, record: &PolicyRecord) -> Result<(), WriteError> {
         if matches!(record, PolicyRecord::Binding(binding) if !binding.subjects[0].contains(':')) {
             return Err(WriteError::Rejected("malformed subject".to_owned()));
+        }
+        if matches!(record, PolicyRecord::Role(role) if role.rules.is_empty()) {
+            return Err(WriteError::Rejected("a role needs a rule".to_owned()));
         }
         self.count_write()?;
         self.policy.insert(record.key(), record.clone());
@@ -102,20 +106,35 @@ impl TestCluster {
         self.accesses.items.push(access);
     }
 
-    async fn try_reconcile(&mut self) -> Result<(PolicyPlan, Vec<Option<String>>), WriteError> {
-        let Self { security, api_namespaces, namespaces, accesses, .. } = &*self;
-        let current = self.policy.clone();
-        let plan = plan(&PlanInputs {
+    fn plan(&self) -> PolicyPlan {
+        let Self { security, api_namespaces, namespaces, accesses, .. } = self;
+        plan(&PlanInputs {
             home: "data",
+            uid: self.region.map_or("eu", |region| region.uid),
             security,
             api_namespaces,
             namespaces,
             accesses,
-            current: &current,
+            current: &self.policy,
             began_open: self.began_open,
             region: self.region,
             nonce: self.writes.try_into().unwrap(),
-        });
+        })
+    }
+
+    /// Does the part of a standby in the policy of the active region.
+    async fn follow(&mut self, active: &mut Self) {
+        self.policy = active.policy.clone();
+        let changes = Comparison::new(&self.plan(), &self.policy).own_changes(self.region.unwrap());
+        self.writes += 1;
+        apply(active, &changes, &self.policy).await.unwrap();
+        active.reconcile().await;
+        self.policy = active.policy.clone();
+    }
+
+    async fn try_reconcile(&mut self) -> Result<(PolicyPlan, Vec<Option<String>>), WriteError> {
+        let current = self.policy.clone();
+        let plan = self.plan();
         let rejections = apply(self, &plan, &current).await?;
         Ok((plan, rejections))
     }
@@ -366,15 +385,14 @@ async fn a_tenant_has_a_few_certificates_with_its_own_subjects_and_limits() {
     }
     let (plan, _) = cluster.reconcile().await;
     assert_eq!(Vec::from_iter(plan.ineligible.into_keys()), [TENANT_CERTIFICATES_MAX.to_string()]);
-    let name = &plan.certificate_bindings["0"];
     assert_eq!(cluster.bindings()[0], "user shop cert:holdfast://shop/0");
-    let quota = &cluster.policy[&(PolicyKind::Quota, name.clone())];
+    let quota = &cluster.policy[&(PolicyKind::Quota, "k8s-access-0".to_owned())];
     assert!(matches!(quota, PolicyRecord::Quota(quota) if quota.sessions == Some(5) && !quota.unlimited));
     cluster.grant("shop", "-older", json!({ "role": "user", "certificate": { "secretName": "s" } }));
     assert!(cluster.reconcile().await.0.ineligible.contains_key("-older"));
     cluster.accesses.items.clear();
     cluster.reconcile().await;
-    assert!(cluster.bindings() == [HOME, SHOP] && !cluster.has(PolicyKind::Quota, name));
+    assert!(cluster.bindings() == [HOME, SHOP] && !cluster.has(PolicyKind::Quota, "k8s-access-0"));
 }
 
 fn with_certificate() -> Value {
@@ -409,39 +427,96 @@ async fn a_withdrawn_certificate_stays_invalid_whichever_edit_is_undone() {
 }
 
 #[tokio::test]
-async fn a_certificate_keeps_its_binding_through_switches_until_its_resource_is_created_again() {
-    let mut cluster = TestCluster::new(&["shop"]);
-    cluster.grant("shop", "a", with_certificate());
-    let name = cluster.certificate_binding().await;
-    for (region, uid, is_kept) in [("us", "b", true), ("eu", "a", true), ("eu", "c", false)] {
-        cluster.region = Some(Region { uid: region, trusts_other: true });
-        cluster.accesses.items[0].metadata.uid = Some(uid.to_owned());
-        assert_eq!(cluster.certificate_binding().await == name, is_kept);
-        assert_eq!(cluster.has(PolicyKind::Binding, &name), is_kept);
-    }
-}
-
-#[tokio::test]
 async fn a_certificate_of_0_3_0_keeps_the_binding_of_its_resource_until_it_is_withdrawn() {
-    const SUBJECT: &str = "cert:holdfast://data/a";
     let mut cluster = TestCluster::new(&[]);
-    cluster.grant("data", "a", json!({ "role": "user", "subjects": ["token:a", SUBJECT] }));
+    cluster.grant("data", "a", json!({ "role": "user", "subjects": ["token:a", "cert:holdfast://data/a"] }));
     cluster.reconcile().await;
-    cluster.insert(PolicyRecord::Quota(holdfast_api::access::Quota {
-        name: "k8s-access-a".to_owned(),
-        account: Some(SUBJECT.to_owned()),
-        unlimited: true,
-        managed_by: Some("holdfast-operator HoldfastAccess data a".to_owned()),
-        ..Default::default()
-    }));
-    let released = cluster.policy.clone();
+    let released = cluster.bindings().remove(0);
     cluster.grant("data", "a", with_certificate());
-    assert_eq!(cluster.certificate_binding().await, "k8s-access-a");
-    assert_eq!(cluster.policy, released);
+    cluster.reconcile().await;
+    assert_eq!(cluster.bindings()[0], released);
 
     for spec in [json!({ "role": "user" }), with_certificate()] {
         cluster.grant("data", "a", spec);
         cluster.reconcile().await;
         assert_eq!(cluster.bindings()[0], "user default token:a");
+    }
+}
+
+#[tokio::test]
+async fn a_certificate_outlasts_a_recovery_unless_its_resource_has_changed() {
+    let mut cluster = TestCluster::new(&["shop"]);
+    cluster.grant("shop", "a", with_certificate());
+    let name = cluster.certificate_binding().await;
+    for (generation, is_kept) in [(1, true), (0, false)] {
+        let status = json!({ "observedGeneration": generation, "certificateBinding": name });
+        cluster.accesses.items[0].status = serde_json::from_value(status).unwrap();
+        cluster.policy.retain(|(kind, _), _| *kind != PolicyKind::Binding);
+        assert_eq!(cluster.certificate_binding().await == name, is_kept);
+    }
+}
+
+/// Returns the regions `eu`, which is active, and `us`. Both have a resource `shop/a` with a certificate.
+async fn regions() -> [TestCluster; 2] {
+    let mut regions = ["eu", "us"].map(|uid| {
+        let mut cluster = TestCluster::new(&["*"]);
+        cluster.region = Some(Region { uid, trusts_other: true });
+        cluster.grant("shop", "a", with_certificate());
+        cluster.accesses.items[0].metadata.uid = Some(format!("{uid}-a"));
+        cluster
+    });
+    regions[0].reconcile().await;
+    regions
+}
+
+#[tokio::test]
+async fn each_region_keeps_and_withdraws_its_own_certificates_whichever_is_active() {
+    let [mut eu, mut us] = regions().await;
+    us.follow(&mut eu).await;
+    let names = [&eu, &us].map(|region| region.plan().certificate_bindings.into_values().next().unwrap());
+    let valid = |active: &TestCluster| names.each_ref().map(|name| active.has(PolicyKind::Binding, name));
+    assert_eq!(valid(&eu), [true, true]);
+    us.reconcile().await;
+    eu.follow(&mut us).await;
+    assert_eq!(valid(&us), [true, true]);
+
+    eu.accesses.items[0].metadata.uid = Some("again".to_owned());
+    eu.follow(&mut us).await;
+    assert_eq!(valid(&us), [false, true]);
+    let again = &eu.plan().certificate_bindings["again"];
+    assert!(us.has(PolicyKind::Binding, again));
+    us.region = None;
+    us.reconcile().await;
+    assert!(!us.has(PolicyKind::Binding, again));
+}
+
+#[tokio::test]
+async fn a_standby_withdraws_a_tenant_whose_namespace_it_has_lost() {
+    const BILLING: &str = "user billing sa:billing/*";
+    let [mut eu, mut us] = regions().await;
+    eu.create_namespace("billing", "first");
+    eu.reconcile().await;
+    us.follow(&mut eu).await;
+    us.reconcile().await;
+    eu.follow(&mut us).await;
+    assert!(us.bindings().contains(&BILLING.to_owned()));
+    eu.create_namespace("billing", "second");
+    eu.follow(&mut us).await;
+    assert!(!us.bindings().contains(&BILLING.to_owned()) && eu.plan().withheld.contains("billing"));
+}
+
+#[tokio::test]
+async fn a_standby_knows_which_rights_differ_from_those_in_force() {
+    let [mut eu, mut us] = regions().await;
+    let rules = |name| json!({ "rules": [{ "verb": "read", "resource": "keys", "name": name }], "subjects": ["token:t"] });
+    eu.grant("data", "eu-b", rules("a/*"));
+    eu.reconcile().await;
+    for (name, withdrawn) in [("a/*", &[][..]), ("b/*", &["token:t has read on keys a/* in default"])] {
+        us.grant("data", "us-b", rules(name));
+        us.follow(&mut eu).await;
+        let plan = us.plan();
+        let comparison = Comparison::new(&plan, &us.policy);
+        assert_eq!(comparison.withdrawn(), withdrawn);
+        assert_eq!(plan.groups.iter().all(|group| comparison.is_in_force(group)), withdrawn.is_empty());
     }
 }

@@ -4,7 +4,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use holdfast_crds::cluster::SecuritySpec;
 use holdfast_crds::{HoldfastAccess, HoldfastCluster, names};
 use k8s_openapi::api::apps::v1::StatefulSet;
 use kube::runtime::events::{EventType, Recorder};
@@ -13,17 +12,16 @@ use kube::{Api, Resource, ResourceExt};
 use crate::access::apply::{self, WriteError};
 use crate::access::certificate::{self, CertificateIssuer, NotIssued};
 use crate::access::observe::{self, AccessList, TenantNamespace, is_available};
-use crate::access::plan::{
-    DEFAULT_NAMESPACE, Ineligible, PlanInputs, PolicyPlan, Region, access_binding, plan, records_open_past,
-};
+use crate::access::plan::{DEFAULT_NAMESPACE, Ineligible, access_binding, records_open_past};
+use crate::access::planned::PlannedPolicy;
 use crate::access::records::Origin;
 use crate::access::trust::{TrustMaps, trusted_cas};
-use crate::access::{ClusterKey, INCOMPLETE};
-use crate::cluster::{effects, last_valid};
+use crate::access::{ClusterKey, INCOMPLETE, standby};
 use crate::condition::{ConditionStatus, ConditionValue, reason_of, set_condition, set_stalled};
 use crate::controller::{ControllerContext, publish_event};
 use crate::kubernetes::{CallError, failed, now, post_params};
-use crate::members::{began_open, serves_tls, service_client};
+use crate::members::{serves_tls, service_client};
+use crate::other_region;
 
 /// Deadline of a call to the cluster with all its retries. It outlasts an election.
 pub(super) const CALL_DEADLINE: Duration = Duration::from_secs(5);
@@ -32,14 +30,14 @@ const READY: &str = "Ready";
 const GRANTED: &str = "Granted";
 const CLUSTER_NOT_FOUND: &str = "ClusterNotFound";
 const CLUSTER_OPEN: &str = "ClusterOpen";
-const CLUSTER_UNAVAILABLE: &str = "ClusterUnavailable";
+pub(super) const CLUSTER_UNAVAILABLE: &str = "ClusterUnavailable";
 const NOT_A_TENANT: &str = "NotATenant";
 const NOT_ALLOWED: &str = "NotAllowed";
 const REJECTED: &str = "Rejected";
 pub(super) const CERTIFICATE_PENDING: &str = "CertificatePending";
 const CERTIFICATE_UNAVAILABLE: &str = "CertificateUnavailable";
 
-pub(super) type Issuer<'a> = Result<CertificateIssuer<'a>, NotIssued>;
+type Issuer<'a> = Result<CertificateIssuer<'a>, NotIssued>;
 
 pub(super) struct AccessReconciler {
     pub(super) context: ControllerContext,
@@ -61,12 +59,12 @@ pub(super) enum Requeue {
 }
 
 /// The result of writing a cluster's policy.
-struct WrittenPolicy {
-    plan: PolicyPlan,
+pub(super) struct WrittenPolicy {
+    pub(super) planned: PlannedPolicy,
     /// For each group of the plan.
-    rejections: Vec<Option<String>>,
-    namespaces: BTreeMap<String, TenantNamespace>,
-    began_open: bool,
+    pub(super) rejections: Vec<Option<String>>,
+    /// On a standby, the reason and the message of each `HoldfastAccess` that is not in force, by UID.
+    pub(super) pending: BTreeMap<String, (&'static str, String)>,
 }
 
 impl AccessReconciler {
@@ -162,24 +160,22 @@ impl AccessReconciler {
         problems.extend(failed_writes.into_values().flatten());
         // Before the bootstrap the Service may not exist, and DNS would cache that for 30 seconds.
         let is_member = cluster.status.as_ref().is_some_and(|status| status.cluster_id.is_some());
-        let is_serving = serves_tls(cluster) && is_member;
-        let (Some(security), Some(ca), true) = (&cluster.spec.security, &ca, is_serving) else {
-            let is_standby = cluster.spec.standby.is_some() && !is_member && is_available(cluster);
-            if let Some(ca) = ca.as_ref().filter(|_| is_standby)
-                && let Some(policy) = Box::pin(self.followed_policy(cluster)).await
-            {
-                Box::pin(self.write_maps_of_standby(key, cluster, ca, &policy, &mut maps, problems)).await?;
-                Box::pin(self.report_of_standby(cluster, &policy, accesses, &issuer, problems)).await;
-                return Ok(Requeue::Periodically);
-            }
+        let is_standby = cluster.spec.standby.is_some() && !is_member && is_available(cluster);
+        let is_serving = serves_tls(cluster) && (is_member || is_standby) && cluster.spec.security.is_some();
+        let Some(ca) = ca.as_ref().filter(|_| is_serving) else {
             let cause = "the members are starting, or changing their access mode";
-            self.report_unavailable(&accesses.items, &issuer, cause, problems).await;
-            return Ok(if is_standby { Requeue::Soon } else { Requeue::Periodically });
+            self.report_unavailable(accesses, &issuer, cause, problems).await;
+            return Ok(Requeue::Periodically);
         };
-        let written = match Box::pin(self.write_policy(key, cluster, security, accesses, problems)).await {
+        let written = if is_standby {
+            Box::pin(standby::write_policy(&self.context, cluster, accesses, problems)).await
+        } else {
+            Box::pin(self.write_policy(cluster, accesses, problems)).await
+        };
+        let written = match written {
             Ok(written) => written,
             Err(cause) => {
-                self.report_unavailable(&accesses.items, &issuer, &cause, problems).await;
+                self.report_unavailable(accesses, &issuer, &cause, problems).await;
                 // While the members start or are down, the cluster's own conditions have the cause.
                 if is_available(cluster) {
                     problems.push(format!("update the access policy: {cause}"));
@@ -187,61 +183,60 @@ impl AccessReconciler {
                 return Ok(Requeue::Soon);
             }
         };
-        maps.began_open = written.began_open;
+        let PlannedPolicy { plan, current, namespaces } = &written.planned;
+        maps.began_open = records_open_past(current);
         // A pod starts once its ConfigMap exists, so that comes after its binding.
-        for (tenant, namespace) in &written.namespaces {
+        for (tenant, namespace) in namespaces {
             let is_active = matches!(namespace, TenantNamespace::Exists { is_terminating: false, .. });
-            if is_active && written.plan.tenants.contains(tenant) && !refreshed.contains(tenant) {
+            if is_active && plan.tenants.contains(tenant) && !refreshed.contains(tenant) {
                 problems.extend(maps.write(cluster, ca, tenant, false).await.err());
             }
         }
         for namespace in refreshed {
-            if namespace != key.namespace && !written.plan.tenants.contains(&namespace) {
+            if namespace != key.namespace && !plan.tenants.contains(&namespace) {
                 problems.extend(maps.delete(&namespace).await.err());
             }
         }
-        let is_synced = written.rejections.first().is_some_and(Option::is_none);
+        let is_synced = !is_standby && written.rejections.first().is_some_and(Option::is_none);
         problems.extend(maps.write(cluster, ca, &key.namespace, is_synced).await.err());
         Box::pin(self.report(accesses, &issuer, &written, problems)).await;
         // Without a watch of namespaces, only the deletion of its ConfigMap has announced the end of one.
         let is_ending =
             |it: &TenantNamespace| matches!(it, TenantNamespace::Exists { is_terminating: true, .. });
-        let must_poll = !self.context.namespaces.is_empty() && written.namespaces.values().any(is_ending);
-        Ok(if must_poll { Requeue::Polling } else { Requeue::Periodically })
+        let must_poll = !self.context.namespaces.is_empty() && namespaces.values().any(is_ending);
+        // The standbys restart after a switch, and the way back should not wait for the next period.
+        let otherwise = if is_standby || problems.is_empty() || cluster.spec.standby.is_none() {
+            Requeue::Periodically
+        } else {
+            Requeue::Soon
+        };
+        Ok(if must_poll { Requeue::Polling } else { otherwise })
     }
 
     async fn write_policy(
         &self,
-        key: &ClusterKey,
         cluster: &HoldfastCluster,
-        security: &SecuritySpec,
         accesses: &AccessList,
         problems: &mut Vec<String>,
     ) -> Result<WrittenPolicy, String> {
         let client = service_client(&self.context.kube, cluster).await.map_err(|error| error.to_string())?;
         let mut client = client.with_deadline(CALL_DEADLINE);
-        let current = apply::read(&client).await.map_err(|error| error.to_string())?;
-        let namespaces = observe::tenants(&self.context, key, &security.tenants, problems).await;
-        let namespaces = namespaces.map_err(|error| error.to_string())?;
-        let home = &key.namespace;
-        // While an edit is invalid, the members run with the recorded spec.
-        let recorded = last_valid::recorded(cluster);
-        let apis = recorded.iter().chain([&cluster.spec]).flat_map(effects::api_namespaces);
-        let api_namespaces = &apis.filter_map(|(_, namespace)| namespace.map(str::to_owned)).collect();
-        let plan = plan(&PlanInputs {
-            home,
-            security,
-            api_namespaces,
-            namespaces: &namespaces,
-            accesses,
-            current: &current,
-            began_open: began_open(cluster),
-            region: Region::of(cluster),
-            nonce: rand::random(),
-        });
-        let rejections = apply::apply(&mut client, &plan, &current).await;
+        let mut planned =
+            Box::pin(PlannedPolicy::new(&self.context, cluster, &client, accesses, problems)).await?;
+        if let Some(standby) = &cluster.spec.standby
+            && let Err(error) = Box::pin(other_region::health(
+                &self.context.kube,
+                &cluster.namespace().unwrap_or_default(),
+                standby,
+            ))
+            .await
+        {
+            problems.push(format!("reach the other region with the settings in spec.standby: {error}"));
+            planned.plan.mark_unreached();
+        }
+        let rejections = apply::apply(&mut client, &planned.plan, &planned.current).await;
         let rejections = rejections.map_err(|error: WriteError| error.to_string())?;
-        Ok(WrittenPolicy { plan, rejections, namespaces, began_open: records_open_past(&current) })
+        Ok(WrittenPolicy { planned, rejections, pending: BTreeMap::new() })
     }
 
     /// Writes the result of each `HoldfastAccess` to its status, and adds the other failures to `problems`.
@@ -252,7 +247,7 @@ impl AccessReconciler {
         written: &WrittenPolicy,
         problems: &mut Vec<String>,
     ) {
-        let WrittenPolicy { plan, rejections, .. } = written;
+        let WrittenPolicy { planned: PlannedPolicy { plan, .. }, rejections, pending } = written;
         let mut results = BTreeMap::new();
         for (group, rejection) in plan.groups.iter().zip(rejections) {
             match (&group.origin, rejection) {
@@ -264,9 +259,10 @@ impl AccessReconciler {
                 }
                 (Origin::Tenant(name), Some(cause)) => problems.push(format!("tenant {name}: {cause}")),
                 (Origin::Cluster, Some(cause)) => problems.push(cause.clone()),
-                (Origin::Tenant(_) | Origin::Cluster, None) => {}
+                (Origin::Tenant(_) | Origin::Cluster, None) | (Origin::Certificate { .. }, _) => {}
             }
         }
+        results.extend(pending.iter().map(|(uid, result)| (uid, result.clone())));
         results.extend(plan.ineligible.iter().map(|(uid, ineligible)| match ineligible {
             Ineligible::NotATenant(message) => (uid, (NOT_A_TENANT, message.clone())),
             Ineligible::NotAllowed(message) => (uid, (NOT_ALLOWED, message.clone())),
@@ -292,7 +288,7 @@ impl AccessReconciler {
     }
 
     /// Maintains the certificate of a resource whose bindings exist, and writes its status. `binding` is that of the certificate.
-    pub(super) async fn complete_grant(
+    async fn complete_grant(
         &self,
         access: &HoldfastAccess,
         binding: Option<&str>,
@@ -321,14 +317,14 @@ impl AccessReconciler {
     }
 
     /// Reports that the policy cannot be written, in the resources whose current generation has no result yet.
-    pub(super) async fn report_unavailable(
+    async fn report_unavailable(
         &self,
-        accesses: &[HoldfastAccess],
+        accesses: &AccessList,
         issuer: &Issuer<'_>,
         cause: &str,
         problems: &mut Vec<String>,
     ) {
-        for access in accesses {
+        for access in &accesses.items {
             let status = access.status.as_ref();
             let status = status.filter(|status| status.observed_generation == access.metadata.generation);
             let reason = status.and_then(|status| reason_of(&status.conditions, READY));
@@ -346,7 +342,7 @@ impl AccessReconciler {
     }
 
     /// Writes the status of a resource whose certificate, if any, is not maintained.
-    pub(super) async fn write_status(
+    async fn write_status(
         &self,
         access: &HoldfastAccess,
         reason: &'static str,

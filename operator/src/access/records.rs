@@ -42,6 +42,8 @@ pub(super) enum Origin {
     Tenant(String),
     /// A `HoldfastAccess`.
     Access { namespace: String, uid: String },
+    /// The certificate of one, with the UID of the `HoldfastCluster` in its region.
+    Certificate { namespace: String, uid: String, cluster: String },
 }
 
 impl Origin {
@@ -51,6 +53,9 @@ impl Origin {
             Self::Cluster => MANAGER.to_owned(),
             Self::Tenant(name) => format!("{MANAGER} tenant {name}"),
             Self::Access { namespace, uid } => format!("{MANAGER} HoldfastAccess {namespace} {uid}"),
+            Self::Certificate { namespace, uid, cluster } => {
+                format!("{MANAGER} certificate {namespace} {uid} {cluster}")
+            }
         }
     }
 
@@ -61,6 +66,11 @@ impl Origin {
             [MANAGER, "HoldfastAccess", namespace, uid] => {
                 Some(Self::Access { namespace: namespace.to_owned(), uid: uid.to_owned() })
             }
+            [MANAGER, "certificate", namespace, uid, cluster] => Some(Self::Certificate {
+                namespace: namespace.to_owned(),
+                uid: uid.to_owned(),
+                cluster: cluster.to_owned(),
+            }),
             _ => None,
         }
     }

@@ -1,84 +1,115 @@
-//! Gives pods their credentials while the other region is active. A standby has the policy of that region, and cannot change it.
+//! The access to a cluster while the other region is active.
 
-use holdfast_crds::access::ALL_NAMESPACES;
-use holdfast_crds::{HoldfastAccess, HoldfastCluster};
+use holdfast_crds::HoldfastCluster;
 use kube::ResourceExt;
 
-use crate::access::observe::{self, AccessList, TenantNamespace};
-use crate::access::plan::{Region, has_tenant, records_open_past};
-use crate::access::reconciler::{AccessReconciler, CALL_DEADLINE, CERTIFICATE_PENDING, Issuer};
-use crate::access::records::Policy;
-use crate::access::trust::TrustMaps;
-use crate::access::{ClusterKey, apply, certificate_binding};
-use crate::kubernetes::CallError;
+use crate::access::observe::{self, AccessList};
+use crate::access::plan::{Region, has_tenant, records_unreached};
+use crate::access::planned::PlannedPolicy;
+use crate::access::reconciler::{CALL_DEADLINE, CERTIFICATE_PENDING, CLUSTER_UNAVAILABLE, WrittenPolicy};
+use crate::access::records::{Origin, PolicyKind};
+use crate::access::regions::Comparison;
+use crate::access::{ClusterKey, apply};
+use crate::controller::ControllerContext;
 use crate::members::service_client;
+use crate::other_region;
 
-fn selected_tenants(cluster: &HoldfastCluster) -> &[String] {
-    cluster.spec.security.as_ref().map(|security| security.tenants.as_slice()).unwrap_or_default()
+const NOT_IN_FORCE: &str =
+    "the cluster is a standby, and the active region does not grant these rights; they begin with a switch";
+const NOT_SHARED: &str =
+    "no certificate is issued: a standby issues one only if both regions have spec.standby with an issuer";
+
+/// What the policy shows about a switch to a standby.
+pub(crate) struct SwitchOutlook {
+    /// The rights that would end.
+    pub(crate) withdrawn: Vec<String>,
+    /// Whether the active region has `spec.standby`, and cannot reach this one with it.
+    pub(crate) is_unreached: bool,
 }
 
-impl AccessReconciler {
-    /// Reads the policy from a standby, unless none responds.
-    pub(super) async fn followed_policy(&self, cluster: &HoldfastCluster) -> Option<Policy> {
-        let client = service_client(&self.context.kube, cluster).await.ok()?;
-        apply::read_records(&client.with_deadline(CALL_DEADLINE).with_stale_reads()).await.ok()
+/// Reads that from the standbys.
+pub(crate) async fn switch_outlook(
+    context: &ControllerContext,
+    cluster: &HoldfastCluster,
+) -> Result<SwitchOutlook, String> {
+    let problems = &mut Vec::new();
+    let accesses = observe::accesses(context, &ClusterKey::of_cluster(cluster), problems).await;
+    let planned = Box::pin(plan_for_copy(context, cluster, &accesses, problems)).await?;
+    let withdrawn = Comparison::new(&planned.plan, &planned.current).withdrawn();
+    Ok(SwitchOutlook { withdrawn, is_unreached: records_unreached(&planned.current) })
+}
+
+/// Writes this region's own records, and returns what the policy then has of its plan.
+pub(super) async fn write_policy(
+    context: &ControllerContext,
+    cluster: &HoldfastCluster,
+    accesses: &AccessList,
+    problems: &mut Vec<String>,
+) -> Result<WrittenPolicy, String> {
+    let region = Region::of(cluster).ok_or("the cluster has no spec.standby")?;
+    let mut planned = Box::pin(plan_for_copy(context, cluster, accesses, problems)).await?;
+    let changes = Comparison::new(&planned.plan, &planned.current).own_changes(region);
+    let mut why_not_certified = NOT_SHARED.to_owned();
+    if !changes.groups.is_empty() || !changes.stale.is_empty() {
+        match Box::pin(write_to_primary(context, cluster, region, accesses)).await {
+            Ok(written) => planned = written,
+            Err(cause) => {
+                let cause = format!(
+                    "the operator cannot change the policy at spec.standby.endpoints, which needs the role admin: {cause}"
+                );
+                why_not_certified = format!("no certificate is issued: {cause}");
+                problems.push(cause);
+            }
+        }
     }
 
-    /// Lets the pods start that have a binding in that policy.
-    pub(super) async fn write_maps_of_standby(
-        &self,
-        key: &ClusterKey,
-        cluster: &HoldfastCluster,
-        ca: &str,
-        policy: &Policy,
-        maps: &mut TrustMaps<'_>,
-        problems: &mut Vec<String>,
-    ) -> Result<(), CallError> {
-        maps.began_open = records_open_past(policy);
-        let namespaces = observe::tenants(&self.context, key, selected_tenants(cluster), problems).await?;
-        let is_tenant = |(name, namespace): &(String, TenantNamespace)| {
-            matches!(namespace, TenantNamespace::Exists { is_terminating: false, .. })
-                && has_tenant(policy, name)
-        };
-        for name in namespaces.into_iter().filter(is_tenant).map(|(name, _)| name).chain(cluster.namespace())
-        {
-            problems.extend(maps.write(cluster, ca, &name, false).await.err());
+    let comparison = Comparison::new(&planned.plan, &planned.current);
+    let lacks_binding = |name: &String| !planned.current.contains_key(&(PolicyKind::Binding, name.clone()));
+    let pending = planned.plan.groups.iter().filter_map(|group| {
+        let Origin::Access { uid, .. } = &group.origin else { return None };
+        if !comparison.is_in_force(group) {
+            return Some((uid.clone(), (CLUSTER_UNAVAILABLE, NOT_IN_FORCE.to_owned())));
         }
-        Ok(())
-    }
+        let is_pending = planned.plan.certificate_bindings.get(uid).is_some_and(lacks_binding);
+        is_pending.then(|| (uid.clone(), (CERTIFICATE_PENDING, why_not_certified.clone())))
+    });
+    let pending = pending.collect();
+    planned.plan.tenants.retain(|tenant| has_tenant(&planned.current, tenant));
+    Ok(WrittenPolicy { rejections: vec![None; planned.plan.groups.len()], planned, pending })
+}
 
-    /// Issues each certificate for the binding of its namesake in the active region, which it keeps after a switch.
-    pub(super) async fn report_of_standby(
-        &self,
-        cluster: &HoldfastCluster,
-        policy: &Policy,
-        accesses: &AccessList,
-        issuer: &Issuer<'_>,
-        problems: &mut Vec<String>,
-    ) {
-        // Only then are namespaces of the same name one tenant.
-        let region = Region::of(cluster).filter(|region| region.trusts_other);
-        let shares_certificate = |access: &HoldfastAccess| {
-            let namespace = access.namespace().unwrap_or_default();
-            let is_selected =
-                selected_tenants(cluster).iter().any(|it| *it == namespace || it == ALL_NAMESPACES);
-            region.is_some()
-                && access.spec.certificate.is_some()
-                && access.metadata.deletion_timestamp.is_none()
-                && (is_selected || Some(namespace) == cluster.namespace())
-        };
-        let (shared, others): (Vec<_>, Vec<_>) = accesses.items.iter().cloned().partition(shares_certificate);
-        for access in &shared {
-            let reported = if let Some(binding) = certificate_binding::find(policy, access, region) {
-                Box::pin(self.complete_grant(access, Some(binding), issuer)).await
-            } else {
-                let message =
-                    "no certificate is issued: the active region has none for a HoldfastAccess of this name";
-                self.write_status(access, CERTIFICATE_PENDING, message.to_owned()).await
-            };
-            problems.extend(reported.err());
-        }
-        let cause = "the cluster is a standby, so the resources of the active region are in force";
-        self.report_unavailable(&others, issuer, cause, problems).await;
+/// Plans against the policy that the standbys have.
+async fn plan_for_copy(
+    context: &ControllerContext,
+    cluster: &HoldfastCluster,
+    accesses: &AccessList,
+    problems: &mut Vec<String>,
+) -> Result<PlannedPolicy, String> {
+    let client = service_client(&context.kube, cluster).await.map_err(|error| error.to_string())?;
+    let client = client.with_deadline(CALL_DEADLINE).with_stale_reads();
+    PlannedPolicy::new(context, cluster, &client, accesses, problems).await
+}
+
+/// Plans again, because the copy can lag, and writes the changes. The result has the records that were written.
+async fn write_to_primary(
+    context: &ControllerContext,
+    cluster: &HoldfastCluster,
+    region: Region<'_>,
+    accesses: &AccessList,
+) -> Result<PlannedPolicy, String> {
+    let standby = cluster.spec.standby.as_ref().ok_or("the cluster has no spec.standby")?;
+    let client = other_region::client(&context.kube, &cluster.namespace().unwrap_or_default(), standby).await;
+    let mut client = client.map_err(|error| error.to_string())?.with_deadline(CALL_DEADLINE);
+    let mut planned =
+        Box::pin(PlannedPolicy::new(context, cluster, &client, accesses, &mut Vec::new())).await?;
+    let changes = Comparison::new(&planned.plan, &planned.current).own_changes(region);
+    let rejections =
+        apply::apply(&mut client, &changes, &planned.current).await.map_err(|error| error.to_string())?;
+    if let Some(rejection) = rejections.into_iter().flatten().next() {
+        return Err(rejection);
     }
+    planned.current.retain(|key, _| !changes.stale.contains(key));
+    let written = changes.groups.into_iter().flat_map(|group| group.records);
+    planned.current.extend(written.map(|record| (record.key(), record)));
+    Ok(planned)
 }

@@ -25,6 +25,8 @@ pub(crate) struct ClusterContext {
     pub(crate) kube: kube::Client,
     /// ID of this operator installation.
     pub(crate) operator: String,
+    /// The namespaces that it watches. Empty means all.
+    pub(crate) namespaces: Vec<String>,
     /// The default image of members.
     pub(crate) image: ImageSpec,
     /// Whether only secured clusters are bootstrapped.
@@ -47,14 +49,16 @@ pub(super) struct ReconcileMemory {
     failures: u32,
     /// The last step for which an event was published.
     pub(super) last_reported: Option<Step>,
-    /// The last step, if it was rejected, with the cause.
-    pub(super) rejected: Option<(Step, Blocked)>,
+    /// The last step, if it was rejected, with the generation of the spec and the cause.
+    pub(super) rejected: Option<(Step, i64, Blocked)>,
     /// Time of the last status write that changed only messages.
     pub(super) text_written_at: Option<Instant>,
     /// When the API server last pruned the version and level fields from the status, if it still does.
     pub(super) levels_pruned_at: Option<Instant>,
     /// The last dry run of a switch.
     pub(super) rehearsal: Option<super::standby::Rehearsal>,
+    /// The last time at which the other region was found to have no active cluster.
+    pub(super) rival_asked_at: Option<jiff::Timestamp>,
     /// Whether the warning that the cluster is open has been published.
     pub(super) is_open_reported: bool,
     /// Recent warnings, with the time at which each was published.

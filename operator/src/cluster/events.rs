@@ -8,11 +8,8 @@ use kube::runtime::events::{Event, EventType, Recorder, Reporter};
 use tracing::debug;
 
 use crate::cluster::observed::Slot;
-use crate::controller::{NOTE_BYTES_MAX, truncate};
+use crate::controller::{ACTION_BYTES_MAX, NOTE_BYTES_MAX, truncate};
 use crate::kubernetes::{FIELD_MANAGER, describe_error};
-
-/// The API server's limit for the action of an event.
-const ACTION_BYTES_MAX: usize = 128;
 
 /// Publishes events about clusters.
 #[derive(Clone)]

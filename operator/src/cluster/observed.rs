@@ -36,6 +36,23 @@ pub struct Observed {
     pub can_grow_volumes: Option<bool>,
     /// The newest backup of the cluster. It is looked for only while there is no leader.
     pub backup: Option<ObservedBackup>,
+    /// The cluster at `spec.standby.endpoints`, if it was asked and has responded.
+    pub other_region: Option<OtherRegion>,
+}
+
+/// What a node in the other region reports.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct OtherRegion {
+    pub cluster_id: String,
+    /// Whether its cluster has taken over from this one.
+    pub has_replaced: bool,
+    /// Whether it has done so by plan.
+    pub kept_sessions: bool,
+    /// Whether that is another cluster, which has a leader and is not retired.
+    pub is_active: bool,
+    /// Its revision, if it is a standby of this cluster.
+    pub standby_revision: Option<u64>,
 }
 
 /// A completed `HoldfastBackup`.
@@ -303,6 +320,12 @@ impl Observed {
             .values()
             .filter_map(|seen| seen.answer.as_ref())
             .any(|it| it.is_retired && Some(it.cluster.node_id) == leader)
+    }
+
+    /// Returns the ID of a successor that the members may not know of, because they have no leader.
+    pub(crate) fn successor_found(&self) -> Option<&str> {
+        let other = self.other_region.as_ref().filter(|other| other.has_replaced && self.led().is_none())?;
+        Some(&other.cluster_id)
     }
 
     /// Returns the leader's view: of the members that lead and serve with a quorum, the one with the highest

@@ -12,6 +12,7 @@ use kube::api::{Patch, PatchParams};
 use kube::{Api, ResourceExt};
 use serde_json::json;
 
+use crate::cluster::plan::Guard;
 use crate::exit::ExitReason;
 use crate::plugin::error::PluginError;
 use crate::plugin::output::{self, OutputFormat};
@@ -81,6 +82,13 @@ pub(super) async fn run(
         ));
     }
 
+    if args.quiet_period.is_none()
+        && cluster.spec.recovery.as_ref().is_some_and(|it| it.quiet_seconds.is_some())
+    {
+        output::warning(
+            "without --quiet-period, spec.recovery.quietSeconds is removed, and the automatic period applies",
+        );
+    }
     // A null removes the option of an earlier recovery. The key of the backups stays valid.
     let mut spec = json!({"confirm": given, "quietSeconds": args.quiet_period.map(whole_seconds)});
     if let Some(secret) = args.identity_secret {
@@ -141,6 +149,10 @@ fn current<'a>(
     }
     let (why, next) = if status.is_some_and(|status| status.leader.is_some()) {
         ("it has a leader", "the operator replaces lost members by itself".to_owned())
+    } else if let Some(retired) =
+        status.iter().flat_map(|status| &status.plan.blocked_by).find(|it| it.guard == Guard::Retired.name())
+    {
+        ("it has a successor", retired.reason.clone())
     } else {
         (
             "the operator proposes a recovery only when a majority of the voters is lost or has been down for a minute, and \

@@ -510,6 +510,7 @@ prod-1 is Down: CrashLoopBackOff
         let answer = MemberResponse::new(serde_json::from_value(view).unwrap(), None);
         let leading = ObservedSlot { answer: Some(answer), ..ObservedSlot::default() };
         let observed = Observed {
+            other_region: None,
             status: cluster().status.unwrap(),
             stateful_set: None,
             slots: BTreeMap::from([(Slot(0), leading)]),

@@ -31,7 +31,7 @@ pub(super) struct SwitchoverArgs {
     #[arg(long)]
     force: bool,
     /// Go on although this check fails
-    #[arg(long, value_name = "CHECK", value_delimiter = ',', value_parser = ["access", "apis", "primary", "newest"])]
+    #[arg(long, value_name = "CHECK", value_delimiter = ',', value_parser = ["access", "apis", "grants", "trust", "primary", "newest"])]
     ignore: Vec<String>,
     /// Time for which a forced successor grants no lock [default: the longest lease, and at least 30s]
     #[arg(long, value_name = "TIME", requires = "force", value_parser = parse_time)]
@@ -59,6 +59,7 @@ pub(super) async fn run(
     let status = cluster.status.clone().unwrap_or_default();
     let is_active = status.cluster_id.is_some() && status.phase.as_deref() != Some("Retired");
     if let Some(done) = status.recovery.as_ref().filter(|it| is_active && is_promotion(it, &status)) {
+        Box::pin(check_is_active(target, &name)).await?;
         return report(format, &name, done);
     }
     let primary = status.standby.as_ref().map(|standby| standby.primary_cluster_id.as_str());
@@ -76,6 +77,14 @@ pub(super) async fn run(
         output::note(&format!("check     {check}"));
     }
 
+    // The operator tries a forced switch once for each generation.
+    if status
+        .standby
+        .as_ref()
+        .is_some_and(|standby| standby.refused_generation == cluster.metadata.generation)
+    {
+        set_promotion(target, &name, Value::Null, None).await.map_err(|error| not_patched(&name, &error))?;
+    }
     // A null removes the option of an earlier switch.
     let promote = json!({
         "mode": if args.force { "Forced" } else { "Planned" },
@@ -88,6 +97,18 @@ pub(super) async fn run(
         set_promotion(target, &name, promote, None).await.map_err(|error| not_patched(&name, &error))?;
     let done = Box::pin(follow(target, &name, primary, generation, args.wait)).await?;
     report(format, &name, &done)
+}
+
+/// Asks a member, because the status is some seconds behind a switch to the other region.
+async fn check_is_active(target: &KubeTarget, name: &str) -> Result<(), PluginError> {
+    let connection = Box::pin(target.connect(name)).await?;
+    let health = connection.client.cluster_health().await;
+    let health = health.map_err(|error| connection.failed("check that it is still active", &error))?.value;
+    if health.standby.is_some() || health.operating.is_some_and(|state| state.retired) {
+        let next = "repeat the command once its condition SwitchReady is True";
+        return Err(refused(name, "it was retired after its last switch, and is no standby yet", next));
+    }
+    Ok(())
 }
 
 fn is_promotion(recovery: &RecoveryStatus, status: &HoldfastClusterStatus) -> bool {

@@ -132,6 +132,7 @@ impl Controllers {
         let context = ClusterContext {
             kube: kube.clone(),
             operator: args.id(&namespace),
+            namespaces: args.namespaces(),
             image: args.image(),
             requires_security: args.require_security,
             network_rules: args.network_policy.clone(),

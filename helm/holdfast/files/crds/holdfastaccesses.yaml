@@ -181,7 +181,8 @@ spec:
                     does not watch its namespace.
                   - `ClusterOpen`: The cluster has no `spec.security`.
                   - `ClusterUnavailable`: The policy cannot be read or written now. An earlier
-                    version of the grant stays in effect. The operator retries.
+                    version of the grant stays in effect. The operator retries. On a standby,
+                    the active region does not grant these rights.
                   - `CertificatePending`: The Secret cannot be written now. The operator
                     retries.
                   - `CertificateUnavailable` (Stalled): The cluster issues no certificates, or

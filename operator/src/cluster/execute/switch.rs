@@ -6,7 +6,7 @@ use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use holdfast_api::client::Client;
 use holdfast_api::cluster::{ClusterView, JoinRole};
-use holdfast_api::succession::JoinRequest;
+use holdfast_api::succession::{JoinRequest, SwitchCheck, SwitchoverRequest};
 use holdfast_crds::HoldfastClusterStatus;
 use holdfast_crds::cluster::{PromoteMode, RecoveryPhase, RecoveryStatus, StandbyStatus};
 use jiff::Timestamp;
@@ -19,12 +19,16 @@ use super::recovery::{remove_cluster_id, without_cluster};
 use super::{StepContext, StepError, StepOutcome, write_status};
 use crate::cluster::observed::{Observed, Slot};
 use crate::cluster::plan::recovery::proposal::id_of;
+use crate::cluster::plan::{Blocked, Guard};
 use crate::cluster::standby::{self, call};
 use crate::kubernetes::now;
-use crate::members::admin_token;
+use crate::members::{STATUS_TIMEOUT, admin_token};
+use futures_util::future::join_all;
 
 /// The time in which the other standbys join during the switch.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(3);
+/// The lag of a standby whose primary serves. It is up to a second while that is idle.
+const CURRENT_LAG_MS_MAX: u64 = 1_500;
 
 /// Calls a standby. The status names it first, so that an operator that does not get the response calls no other.
 pub(super) async fn switch(
@@ -43,8 +47,15 @@ pub(super) async fn switch(
     let earlier = status(context);
     if !earlier.recovery.as_ref().is_some_and(|recovery| recovery.phase == RecoveryPhase::Starting) {
         request.dry_run = true;
-        if let Err(error) = standby.switch_over(&request).await {
-            return Ok(StepOutcome::Blocked(call::refusal(&error)));
+        let refusal = match standby.switch_over(&request).await {
+            Ok(_) => Box::pin(primary_still_serves(context, &request)).await,
+            Err(error) => Some(call::refusal(&error)),
+        };
+        if let Some(blocked) = refusal {
+            if request.force && blocked.guard == Guard::SwitchRefused {
+                write_status(kube, &cluster, refused(earlier, desired.identity.generation, &blocked)).await?;
+            }
+            return Ok(StepOutcome::Blocked(blocked));
         }
         let next = begun(&observation.observed, slot, promotion.mode, now());
         cluster =
@@ -66,6 +77,37 @@ pub(super) async fn switch(
             Ok(StepOutcome::Blocked(call::refusal(&error)))
         }
     }
+}
+
+/// Refuses a forced switch while any standby follows. Its connection can work although the primary accepts no new ones.
+async fn primary_still_serves(context: StepContext<'_>, request: &SwitchoverRequest) -> Option<Blocked> {
+    if !request.force || request.ignore.contains(&SwitchCheck::Primary) {
+        return None;
+    }
+    let follows = async |known: standby::Standby<'_>| {
+        let standby = client(context, known.slot).ok()?.with_deadline(STATUS_TIMEOUT);
+        let progress = Box::pin(standby.cluster_health()).await.ok()?.value.standby?;
+        let is_current = progress.cause.is_none() && progress.lag_ms < CURRENT_LAG_MS_MAX;
+        (is_current && progress.complete_as_of.is_some() && !known.is_primary_retired)
+            .then(|| known.view.name.clone())
+    };
+    let name = join_all(standby::all(&context.observation.observed).map(follows))
+        .await
+        .into_iter()
+        .flatten()
+        .next()?;
+    let reason = format!(
+        "check `primary` failed: {name} still follows the primary; stop that first (`promote.ignore: primary` overrides this)"
+    );
+    Some(Blocked { guard: Guard::SwitchRefused, reason })
+}
+
+/// Returns the status once a forced promotion has been refused.
+fn refused(mut status: HoldfastClusterStatus, generation: i64, blocked: &Blocked) -> HoldfastClusterStatus {
+    let standby = status.standby.get_or_insert_default();
+    standby.refused_generation = Some(generation);
+    standby.refusal = Some(blocked.reason.clone());
+    status
 }
 
 /// Makes the other standbys learners of the one that has taken over. Until then they are in the Service and reject writes, so

@@ -134,6 +134,7 @@ pub async fn objects(kube: &kube::Client, cluster: &HoldfastCluster) -> Result<O
         seen.obstacle = Box::pin(obstacles::of_stateful_set(kube, set, &pods)).await;
     }
     let observed = Observed {
+        other_region: None,
         status: cluster.status.clone().unwrap_or_default(),
         stateful_set,
         slots,

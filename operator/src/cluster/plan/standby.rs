@@ -63,6 +63,14 @@ fn await_pods(situation: &Situation<'_>, wanted: u32) -> Option<ProposedAction> 
         (0..wanted).map(Slot).find(|slot| !responding(*slot).is_some_and(|standby| standby.follows()))?;
     let is_broken = situation.pod(slot).is_some_and(|pod| situation.is_broken(pod));
     let reason = responding(slot).map_or_else(|| situation.describe_slot(slot), |standby| standby.problem());
+    if responding(slot)
+        .is_some_and(|it| matches!(it.progress.cause.as_deref(), Some("other-cluster" | "diverged")))
+    {
+        let reason = format!(
+            "{reason}. The primary has another history, as after a recovery; to follow it, delete the PVCs and the pods of the standbys"
+        );
+        return Some(ProposedAction::hold(Activity::Idle, "follow the primary", Guard::ForeignData, reason));
+    }
     let guard = if is_broken { Guard::UpdateStalled } else { Guard::CatchingUp };
     Some(ProposedAction::hold(Activity::Idle, "follow the primary", guard, reason))
 }
@@ -92,20 +100,25 @@ pub(super) fn demote(situation: &Situation<'_>) -> Option<ProposedAction> {
         }
     };
     let step = Step::Recover(RecoveryStep::Demote { cluster_id: own.clone() });
-    situation.observed.responses().any(is_replaced).then(|| ProposedAction::step(Activity::Recovering, step))
+    // Such a pod drops its state first, and shows nothing if it then cannot follow.
+    let is_known_there = situation.observed.other_region.as_ref().is_some_and(|other| other.kept_sessions);
+    (is_known_there || situation.observed.responses().any(is_replaced))
+        .then(|| ProposedAction::step(Activity::Recovering, step))
 }
 
 /// Leaves any other cluster with a successor as it is. Its pods never become ready, so no later rule could finish.
 pub(super) fn report_replaced(situation: &Situation<'_>) -> Option<ProposedAction> {
     let own = situation.observed.status.cluster_id.as_ref()?;
     let members = situation.observed.responses().filter(|it| it.cluster.cluster_id.as_ref() == Some(own));
-    let successor = members.filter_map(|it| it.successor.as_ref()).find(|it| !it.waiting)?;
-    let advice = if successor.forced {
+    let named = members.filter_map(|it| it.successor.as_ref()).find(|it| !it.waiting);
+    let found = situation.observed.successor_found().map(|cluster_id| (cluster_id, true));
+    let (successor, is_forced) = named.map(|it| (it.cluster_id.as_str(), it.forced)).or(found)?;
+    let advice = if is_forced {
         "list the writes that it lacks, then delete this resource and its PVCs, and create it again with spec.standby"
     } else {
         "set spec.standby to follow it, or delete this resource"
     };
-    let reason = format!("cluster {} has replaced this one; {advice}", successor.cluster_id);
+    let reason = format!("cluster {successor} has replaced this one; {advice}");
     Some(ProposedAction::hold(Activity::Idle, "reconcile the cluster", Guard::Retired, reason))
 }
 
@@ -143,6 +156,12 @@ fn next_step(situation: &Situation<'_>) -> Option<Result<RecoveryStep, (Guard, S
     }
 
     let promotion = promotion?;
+    if let Some(refusal) = standby::final_refusal(desired, observed) {
+        let reason = format!(
+            "{refusal}; a forced switch is tried only once, so to repeat it, remove spec.standby.promote and set it again"
+        );
+        return Some(Err((Guard::SwitchRefused, reason)));
+    }
     // Git applies it again after its promoted data was lost, and it would silently go back to the data of the old primary.
     if desired.identity.generation <= 1 {
         let reason = "spec.standby.promote was set at creation; to promote the primary's present data, change any field of \

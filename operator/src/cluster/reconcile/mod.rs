@@ -203,6 +203,7 @@ impl<'a> ClusterReconciler<'a> {
             security.no_bootstrap =
                 Box::pin(standby::marker::check(&self.context.kube, &self.desired)).await?;
         }
+        let plan = Box::pin(standby::checks::guard(self.context, &self.cluster, &self.desired, plan)).await;
         let plan = self.with_security(plan, security);
         Box::pin(self.apply_settings(&observation, &levels, &plan)).await;
         let plan = self.with_apis(plan, &observation.observed, &levels);
@@ -223,8 +224,20 @@ impl<'a> ClusterReconciler<'a> {
         let ClusterContext { kube, memories, .. } = self.context;
         standby::record(&self.desired, &mut observation.observed, self.now);
         let last = memories.with(&self.reference, |memory| memory.rehearsal.take());
-        let rehearsal = Box::pin(standby::rehearse(&self.desired, observation, last, self.now)).await;
+        let checks = standby::checks::run(self.context, &self.cluster, &[]);
+        let rehearsal = Box::pin(standby::rehearse(&self.desired, observation, checks, last, self.now)).await;
         memories.with(&self.reference, |memory| memory.rehearsal = rehearsal);
+        let mut asked = memories.with(&self.reference, |memory| memory.rival_asked_at);
+        Box::pin(standby::rival::observe(
+            kube,
+            &self.desired,
+            &mut observation.observed,
+            &mut asked,
+            self.now,
+        ))
+        .await;
+        memories.with(&self.reference, |memory| memory.rival_asked_at = asked);
+        self.stalls.extend(standby::rival::second_active(&observation.observed));
         let retired = Box::pin(standby::retire_primary(kube, &self.desired, observation, self.now)).await;
         let marked = Box::pin(standby::marker::write(kube, &self.desired, &observation.observed)).await;
         for error in [retired, marked].into_iter().filter_map(Result::err) {
@@ -451,10 +464,10 @@ impl<'a> ClusterReconciler<'a> {
     /// Returns the plan as the status reports it: a step that was just rejected appears as blocked.
     fn with_rejection(&self, observed: &Observed, plan: &Plan) -> Plan {
         let rejected = self.context.memories.with(&self.reference, |memory| memory.rejected.clone());
-        let (Decision::Step(step), Some((rejected, blocked))) = (&plan.decision, rejected) else {
+        let (Decision::Step(step), Some((rejected, generation, blocked))) = (&plan.decision, rejected) else {
             return plan.clone();
         };
-        if *step != rejected {
+        if *step != rejected || generation != self.desired.identity.generation {
             return plan.clone();
         }
         let next = step.in_words(&self.desired.identity.name, observed);
@@ -530,7 +543,9 @@ impl<'a> ClusterReconciler<'a> {
             other => other,
         };
         let rejected = match &outcome {
-            Ok(StepOutcome::Blocked(blocked)) => Some((step.clone(), blocked.clone())),
+            Ok(StepOutcome::Blocked(blocked)) => {
+                Some((step.clone(), self.desired.identity.generation, blocked.clone()))
+            }
             Ok(StepOutcome::Done | StepOutcome::InProgress) | Err(_) => None,
         };
         memories.with(&self.reference, |memory| memory.rejected = rejected);

@@ -25,7 +25,13 @@ pub(crate) async fn request(
     let mut request = SwitchoverRequest::default();
     request.cluster_id = Some(primary.to_owned());
     request.force = promotion.mode == PromoteMode::Forced;
-    request.ignore = promotion.ignore.iter().cloned().map(SwitchCheck::from).collect();
+    request.ignore = promotion
+        .ignore
+        .iter()
+        .filter(|check| !super::checks::NAMES.contains(&check.as_str()))
+        .cloned()
+        .map(SwitchCheck::from)
+        .collect();
     if request.force {
         // The condition `PrimaryRetired` reports what this check would.
         request.ignore.push(SwitchCheck::Rights);

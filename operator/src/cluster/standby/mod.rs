@@ -4,9 +4,11 @@
 //! in their pods.
 
 pub(super) mod call;
+pub(super) mod checks;
 pub(super) mod marker;
 mod readiness;
 mod retirement;
+pub(super) mod rival;
 
 use holdfast_api::cluster::{ClusterView, Phase};
 use holdfast_api::operating::StandbyView;
@@ -83,6 +85,12 @@ pub(crate) fn due_promotion<'a>(desired: &'a Desired, observed: &Observed) -> Op
     let done =
         observed.status.recovery.as_ref().filter(|recovery| recovery.phase == RecoveryPhase::Completed);
     (is_for_primary && done.is_none_or(|done| Some(&done.cluster_id) != primary)).then_some(promotion)
+}
+
+/// Returns why this generation's forced promotion was refused. It is not tried again, or any later outage would set it off.
+pub(crate) fn final_refusal<'a>(desired: &Desired, observed: &'a Observed) -> Option<&'a str> {
+    let status = observed.status.standby.as_ref()?;
+    status.refusal.as_deref().filter(|_| status.refused_generation == Some(desired.identity.generation))
 }
 
 /// Whether the status records that the pods are members, or that a recovery has prepared their volumes for that.

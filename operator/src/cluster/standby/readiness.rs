@@ -5,9 +5,10 @@ use std::time::Duration;
 use holdfast_api::succession::SwitchoverRequest;
 use jiff::Timestamp;
 
-use super::{call, due_promotion, most_advanced};
+use super::{call, due_promotion, final_refusal, most_advanced};
 use crate::cluster::desired::Desired;
 use crate::cluster::observe::Observation;
+use crate::cluster::plan::Blocked;
 use crate::condition::{ConditionStatus, ConditionValue, set_condition};
 
 const CONDITION: &str = "SwitchReady";
@@ -30,9 +31,11 @@ fn not_ready(reason: &'static str, message: String) -> ConditionValue {
 }
 
 /// Sets the condition of a standby, and removes it from any other cluster. Returns the dry run that it is from.
+/// `own_checks` are those of the operator, which run only if they are due.
 pub(in crate::cluster) async fn rehearse(
     desired: &Desired,
     observation: &mut Observation,
+    own_checks: impl Future<Output = Result<(), Blocked>>,
     last: Option<Rehearsal>,
     now: Timestamp,
 ) -> Option<Rehearsal> {
@@ -41,15 +44,30 @@ pub(in crate::cluster) async fn rehearse(
         return None;
     }
     // The step itself runs the checks, and must not wait for these.
-    if due_promotion(desired, &observation.observed).is_some() {
+    let observed = &mut observation.observed;
+    if due_promotion(desired, observed).is_some() && final_refusal(desired, observed).is_none() {
+        let requested = not_ready("Requested", "a switch is requested; see status.plan".to_owned());
+        set_condition(
+            &mut observed.status.conditions,
+            CONDITION,
+            requested,
+            Some(desired.identity.generation),
+            now,
+        );
         return None;
     }
-    let rehearsal = dry_run(desired, observation, last, now).await;
+    let rehearsal = dry_run(desired, observation, own_checks, last, now).await;
     let not_following = || {
         not_ready("NotFollowing", "no standby follows the primary; see the condition Following".to_owned())
     };
     let result = rehearsal.as_ref().map_or_else(not_following, |rehearsal| rehearsal.result.clone());
     let conditions = &mut observation.observed.status.conditions;
+    // The operator takes no step in these states.
+    let held =
+        conditions.iter().find(|it| matches!(it.type_.as_str(), "Paused" | "Stalled") && it.status == "True");
+    let result = held.map_or(result, |held| {
+        not_ready("CheckFails", format!("the resource is {}: {}", held.type_, held.message))
+    });
     set_condition(conditions, CONDITION, result, Some(desired.identity.generation), now);
     rehearsal
 }
@@ -57,6 +75,7 @@ pub(in crate::cluster) async fn rehearse(
 async fn dry_run(
     desired: &Desired,
     observation: &Observation,
+    own_checks: impl Future<Output = Result<(), Blocked>>,
     last: Option<Rehearsal>,
     now: Timestamp,
 ) -> Option<Rehearsal> {
@@ -72,9 +91,15 @@ async fn dry_run(
         observation.members.client(address).ok()?.with_attempt_timeout(TIMEOUT).with_deadline(TIMEOUT);
     let mut request = SwitchoverRequest::default();
     request.dry_run = true;
-    let result = match client.switch_over(&request).await {
+    let checked = async {
+        let response = client.switch_over(&request).await.map_err(|error| call::refusal(&error))?;
+        own_checks.await.map(|()| response)
+    };
+    let result = match checked.await {
         Ok(response) => {
             let mut checks = response.value.checks;
+            let own = super::checks::NAMES.into_iter().filter(|_| desired.security.is_some());
+            checks.extend(own.map(|name| format!("{name}: ok")));
             if desired.security.is_some() && desired.pods.region_issuer.is_none() {
                 checks.push(
                     "identities: without spec.standby.issuer, the primary's pods lose their access"
@@ -87,7 +112,7 @@ async fn dry_run(
                 message: checks.join("; "),
             }
         }
-        Err(error) => not_ready("CheckFails", call::refusal(&error).reason),
+        Err(blocked) => not_ready("CheckFails", blocked.reason),
     };
     Some(Rehearsal { at: now, of, result })
 }

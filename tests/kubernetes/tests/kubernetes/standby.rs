@@ -69,6 +69,10 @@ pub(crate) async fn run_steps(suite: &Suite, nodes: Option<&NodeControl>) -> Res
             let title = format!("they keep them through a switch there and back: {trouble:?}");
             suite.step(&title, there_and_back(suite, &eu, &us, &holders, trouble)).await?;
         }
+        let withdrawn = withdraw(&eu, &us, &holders[4]);
+        suite
+            .step("each region withdraws its own certificates, and a switch ends no right", withdrawn)
+            .await?;
         for holder in holders {
             holder.stop().await?;
         }
@@ -202,6 +206,24 @@ async fn start_with_certificate(own: &Region, other: &Region, name: &str) -> Res
         applications::grant(&shops[1], name, &spec)
     )?;
     Application::start_with_certificate(&shops[0], name, &own.endpoints_with(other)).await
+}
+
+/// Deletes the resource of a holder in the standby's region.
+async fn withdraw(active: &Region, standby: &Region, holder: &Application) -> Result<()> {
+    let shop = standby.cluster.kube.within(SHOP);
+    shop.delete("holdfastaccess/us-certificate").await?;
+    let is_lost = async || {
+        ensure!(holder.still_holds().await.is_err(), "it still holds its lock");
+        Ok(())
+    };
+    eventually("the certificate to be rejected", TIMEOUT, is_lost).await?;
+
+    let refuses = |it: &HoldfastCluster| !is(it, "SwitchReady");
+    standby.cluster.until("to miss the rights of the active region", refuses).await?;
+    let shown = standby.shell.run("kubectl holdfast switchover prod --dry-run 2>&1 || true").await?;
+    ensure!(shown.contains("check `grants` failed") && shown.contains("us-certificate"), "{shown}");
+    active.cluster.kube.within(SHOP).delete("holdfastaccess/us-certificate").await?;
+    standby.await_switch_ready().await
 }
 
 async fn there_and_back(
@@ -340,8 +362,15 @@ async fn by_force(suite: &Suite, old: &Region, new: &Region) -> Result<()> {
     let refused = new.shell.run(&format!("{force} 2>&1 || echo exit $?")).await?;
     ensure!(refused.contains("still serves") && refused.contains("exit 4"), "{refused}");
 
+    new.promote_in_git("Forced").await?;
+    new.cluster.until("to refuse", |resource| is_blocked_by(resource, "SwitchRefused")).await?;
+
     old.cluster.edit(&json!({ "hibernate": true })).await?;
     old.cluster.gone().await?;
+    let stays_standby = |it: &HoldfastCluster| !is(it, "Following") && is_blocked_by(it, "SwitchRefused");
+    new.cluster.until("to stay a standby", stays_standby).await?;
+    new.git.spec.borrow_mut()["standby"].as_object_mut().context("it has spec.standby")?.remove("promote");
+    new.git.apply().await?;
     let began = Instant::now();
     let shown = new.shell.run(force).await?;
     suite.report(&format!("the forced switch took {:.1?}", began.elapsed()));

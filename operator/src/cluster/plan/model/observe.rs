@@ -40,6 +40,7 @@ impl ClusterModel {
             obstacle: None,
         });
         Observed {
+            other_region: self.other_region(),
             status: self.status.clone(),
             stateful_set: set,
             slots: slots.into_iter().map(|slot| (Slot(slot), seen(slot))).collect(),

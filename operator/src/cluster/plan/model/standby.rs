@@ -9,7 +9,7 @@ use holdfast_crds::cluster::{PromoteMode, RecoveryPhase, StandbySpec};
 
 use super::{ClusterModel, ModelDisk};
 use crate::cluster::execute::begun;
-use crate::cluster::observed::{MemberResponse, Slot};
+use crate::cluster::observed::{self, MemberResponse, Slot};
 use crate::cluster::standby;
 
 /// The cluster at the endpoints of `spec.standby`.
@@ -154,6 +154,16 @@ impl ClusterModel {
         let copy = self.pvcs[&leader].disk.clone();
         let disk = &mut self.pvcs.get_mut(&slot).unwrap().disk;
         *disk = ModelDisk { node: disk.node, ..copy };
+    }
+
+    pub(super) fn other_region(&self) -> Option<observed::OtherRegion> {
+        let other = self.other.as_ref().filter(|other| !other.is_down)?;
+        let has_replaced = other.has_replaced.is_some() && other.has_replaced == self.status.cluster_id;
+        Some(observed::OtherRegion {
+            cluster_id: other.cluster_id.clone(),
+            has_replaced,
+            ..observed::OtherRegion::default()
+        })
     }
 
     pub(super) fn successor_of(&self, slot: u32) -> Option<SuccessorView> {

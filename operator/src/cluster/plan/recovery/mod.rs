@@ -90,7 +90,8 @@ fn proceed(situation: &Situation<'_>, recovery: &RecoveryStatus, is_confirmed: b
     } else {
         // A pod that is running or gone may have made the new cluster, and then the old members must never start again.
         let has_failed = !is_rebuilt && job.is_some_and(|job| matches!(job.state, JobState::Failed(_)));
-        !is_confirmed && (is_stopping || has_failed)
+        let is_wanted = is_confirmed && situation.observed.successor_found().is_none();
+        !is_wanted && (is_stopping || has_failed)
     };
     let is_source_lost = recovery.member.is_some() && source.is_none();
     if is_withdrawn || is_source_lost || (is_stopping && situation.leader_view.is_some()) {

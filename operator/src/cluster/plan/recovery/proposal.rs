@@ -22,6 +22,9 @@ pub(crate) struct Survivor<'a> {
 pub(super) fn propose(situation: &Situation<'_>) -> Option<RecoveryStatus> {
     let status = &situation.observed.status;
     let cluster_id = status.cluster_id.as_ref().filter(|_| is_quorum_lost(situation))?;
+    if situation.observed.successor_found().is_some() {
+        return None;
+    }
     // Its time tells outages apart, so that an old confirmation never applies to a new one.
     let available = status.conditions.iter().find(|condition| condition.type_ == "Available");
     if available.is_some_and(|condition| condition.status == "True") {
@@ -58,6 +61,7 @@ pub(super) fn propose(situation: &Situation<'_>) -> Option<RecoveryStatus> {
         }
     };
     sentences.extend(unused_data(situation));
+    sentences.extend(of_standby(situation));
     sentences.extend(situation.pods().filter_map(|(slot, pod)| {
         let kube_node = Situation::unreachable_kube_node(pod)?;
         let name = names::pod(situation.cluster(), slot.0);
@@ -128,6 +132,20 @@ fn from_backup(recovery: &mut RecoveryStatus, backup: &FromBackup, what: &str) -
         format!("Rebuilds the cluster from {what}"),
         "All later writes are lost, and static tokens that were revoked since are valid again".to_owned(),
     ]
+}
+
+/// Describes a standby, which may have newer data, or may have taken over.
+fn of_standby(situation: &Situation<'_>) -> Option<String> {
+    let observed = situation.observed;
+    if let Some(revision) = observed.other_region.as_ref().and_then(|other| other.standby_revision) {
+        return Some(format!(
+            "The standby in the other region has revision {revision}; to use that instead, run `kubectl holdfast switchover --force` there. \
+             After a recovery, it must be loaded again"
+        ));
+    }
+    let has_standby = situation.desired.standby.is_some() || observed.responses().any(|it| it.has_standbys);
+    has_standby
+        .then(|| "The operator cannot ask the standby, so confirm only if that has not taken over".to_owned())
 }
 
 /// Describes the members that may have newer data than the source.

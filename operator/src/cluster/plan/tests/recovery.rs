@@ -1,13 +1,13 @@
 //! A recovery begins only with its confirmation, and ends with a whole cluster wherever the operator crashes.
 
-use holdfast_crds::cluster::{FromBackup, RecoveryPhase, RecoveryStatus};
+use holdfast_crds::cluster::{FromBackup, RecoveryPhase, RecoveryStatus, StandbySpec};
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 
 use super::guards;
-use crate::cluster::observed::{JobState, ObservedBackup, Slot, VolumeState};
+use crate::cluster::observed::{JobState, Observed, ObservedBackup, OtherRegion, Slot, VolumeState};
 use crate::cluster::plan::model::{ClusterModel, ReconcileEnd};
-use crate::cluster::plan::{Decision, Guard, RecoveryStep, Step, plan};
+use crate::cluster::plan::{Decision, Guard, RecoveryStep, Situation, Step, plan, recovery};
 
 fn with_backup(mut model: ClusterModel, is_encrypted: bool) -> ClusterModel {
     let location =
@@ -195,4 +195,29 @@ fn a_pvc_on_a_deleted_kube_node_is_released_with_its_volume_kept() {
         matches!(decision, Decision::Step(Step::DeleteClaim { slot: Slot(2), keeps_volume: true, .. })),
         "{decision:?}"
     );
+}
+
+#[test]
+fn a_cluster_that_its_standby_has_replaced_is_not_recovered() {
+    let mut model = ClusterModel::bootstrapped(3);
+    lose_all_but(&mut model, Some(1));
+    confirm(&mut model);
+    let decide = |model: &ClusterModel, other| {
+        let observed = Observed { other_region: Some(other), ..model.observe() };
+        let proposed = recovery::status(&Situation::new(&model.desired, &observed, model.now));
+        (plan(&model.desired, &observed, model.now).decision, proposed)
+    };
+    let (_, proposed) = decide(&model, OtherRegion { standby_revision: Some(7), ..OtherRegion::default() });
+    assert!(proposed.unwrap().message.contains("The standby in the other region has revision 7"));
+
+    let successor = OtherRegion { has_replaced: true, ..OtherRegion::default() };
+    let (decision, proposed) = decide(&model, successor.clone());
+    assert_eq!((guards(&decision), proposed), (vec![Guard::Retired], None));
+    let mut planned = model.clone();
+    planned.desired.standby = Some(StandbySpec::new(vec!["http://other".to_owned()]));
+    let (decision, _) = decide(&planned, OtherRegion { kept_sessions: true, ..successor.clone() });
+    assert!(matches!(decision, Decision::Step(Step::Recover(RecoveryStep::Demote { .. }))), "{decision:?}");
+
+    model.reconcile(ReconcileEnd::ExecutesStep);
+    assert_eq!(decide(&model, successor).0, Decision::Step(Step::Recover(RecoveryStep::Cancel)));
 }

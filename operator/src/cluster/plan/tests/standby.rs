@@ -156,3 +156,15 @@ fn a_promotion_of_the_released_operator_gives_way_to_a_switch_unless_its_job_has
     assert_eq!(model.run_for(1), Decision::Step(Step::Recover(RecoveryStep::Cancel)));
     assert_active(&mut model);
 }
+
+#[test]
+fn a_forced_promotion_that_was_refused_does_not_happen_in_a_later_outage() {
+    let mut model = ClusterModel::of_standbys(1);
+    promote(&mut model, PromoteMode::Forced, true);
+    let status = model.status.standby.get_or_insert_default();
+    status.refused_generation = Some(model.desired.identity.generation);
+    status.refusal = Some("the primary still serves".to_owned());
+    assert_eq!(guards(&model.run_for(20)), [Guard::SwitchRefused]);
+    model.desired.identity.generation += 1;
+    assert_active(&mut model);
+}
