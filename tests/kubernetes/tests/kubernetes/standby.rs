@@ -407,5 +407,13 @@ async fn by_force(suite: &Suite, old: &Region, new: &Region) -> Result<()> {
     ensure!(old.cluster.pods().await?.is_empty());
     old.git.spec.borrow_mut()["standby"] = standby;
     old.git.apply().await?;
+
+    let is_untrusted = |it: &HoldfastCluster| {
+        let mut conditions = it.status.iter().flat_map(|status| &status.conditions);
+        conditions.any(|it| it.type_ == "SwitchReady" && it.message.contains("check `trust` failed"))
+    };
+    old.cluster.until("to find that the other region lacks its new CA", is_untrusted).await?;
+    let ca = kube.kubectl(&["get", "secret", "prod-tls", r"--output=jsonpath={.data.ca\.crt}"]).await?;
+    new.cluster.kube.patch("secret/other-region", &json!({ "data": { "ca.crt": ca } })).await?;
     old.await_switch_ready().await
 }
