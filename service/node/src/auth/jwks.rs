@@ -89,7 +89,9 @@ fn is_scoped(key: &SigningKey) -> bool {
 /// retired under the previous name, so that pods keep working until their tokens are renewed.
 pub(super) fn merge(stored: Option<&KeySet>, mut fetched: KeySet, now_ms: u64) -> KeySet {
     let Some(stored) = stored else { return fetched };
-    for old in stored.keys.iter().filter(|old| is_accepted(old.retired_ms, now_ms)) {
+    let is_kept =
+        |old: &&SigningKey| is_accepted(old.retired_ms, now_ms) && !is_distrusted(old, stored, &fetched);
+    for old in Vec::from_iter(stored.keys.iter().filter(is_kept)) {
         // The API server's own ids are hashes, so an id with a space is scoped already.
         let is_renamed = stored.issuer != fetched.issuer && !old.id.contains(' ');
         let old = if is_renamed { scoped(&stored.issuer, old) } else { old.clone() };
@@ -99,6 +101,15 @@ pub(super) fn merge(stored: Option<&KeySet>, mut fetched: KeySet, now_ms: u64) -
     }
     fetched.keys.truncate(ISSUER_KEYS_MAX);
     fetched
+}
+
+/// Returns whether a key is that of another Kubernetes that the settings no longer name. That is no rotation, and has no overlap.
+fn is_distrusted(key: &SigningKey, stored: &KeySet, fetched: &KeySet) -> bool {
+    let Some((issuer, _)) = key.id.split_once(' ').filter(|_| is_scoped(key) && key.retired_ms.is_none())
+    else {
+        return false;
+    };
+    issuer != stored.issuer && keys_of(fetched, issuer, false).next().is_none()
 }
 
 /// Returns the outage after one check of the API server. `down_since_ms` is `None` if the server responded.
@@ -191,6 +202,14 @@ mod tests {
         let again = merge(Some(&merge(Some(&changed), first.clone(), 6)), moved, 7);
         assert_eq!(keys(&again, &first.issuer), [("a", Some(7))]);
         assert_eq!(again.keys.len(), 3);
+    }
+
+    #[test]
+    fn another_kubernetes_loses_its_keys_at_once_unless_it_only_rotates_them() {
+        let stored = listed(&["a", "https://other.test b"]);
+        assert_eq!(merge(Some(&stored), listed(&["a"]), 5), listed(&["a"]));
+        let rotated = merge(Some(&stored), listed(&["a", "https://other.test c"]), 5);
+        assert_eq!(keys_of(&rotated, "https://other.test", false).count(), 2);
     }
 
     #[test]
