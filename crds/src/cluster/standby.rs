@@ -144,9 +144,12 @@ pub struct StandbyStatus {
     /// ID of the cluster that this resource ran before it became a standby.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub former_cluster_id: Option<String>,
-    /// The `metadata.generation` whose forced promotion was refused. That is not tried again.
+    /// ID of a cluster in the other region that has replaced this one.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub refused_generation: Option<i64>,
+    pub successor_cluster_id: Option<String>,
+    /// The forced `spec.standby.promote` that was refused, as JSON. It is not tried again.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub refused_promotion: Option<String>,
     /// The reason for that refusal.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub refusal: Option<String>,

@@ -472,6 +472,8 @@ async fn regions() -> [TestCluster; 2] {
 #[tokio::test]
 async fn each_region_keeps_and_withdraws_its_own_certificates_whichever_is_active() {
     let [mut eu, mut us] = regions().await;
+    let has_foreign = |own| Comparison::new(&eu.plan(), &eu.policy).has_foreign_certificates(own);
+    assert_eq!([has_foreign("eu"), has_foreign("us")], [false, true]);
     us.follow(&mut eu).await;
     let names = [&eu, &us].map(|region| region.plan().certificate_bindings.into_values().next().unwrap());
     let valid = |active: &TestCluster| names.each_ref().map(|name| active.has(PolicyKind::Binding, name));

@@ -56,6 +56,12 @@ impl<'a> Comparison<'a> {
         self.current_rights.difference(&rights(self.next.values(), &self.next)).cloned().collect()
     }
 
+    /// Whether another region than this one has issued certificates.
+    pub(super) fn has_foreign_certificates(&self, own: &str) -> bool {
+        let mut origins = self.current.values().filter_map(PolicyRecord::origin);
+        origins.any(|origin| matches!(origin, Origin::Certificate { cluster, .. } if cluster != own))
+    }
+
     /// Whether the active region grants all that this group does.
     pub(super) fn is_in_force(&self, group: &RecordGroup) -> bool {
         rights(&group.records, &self.next).is_subset(&self.current_rights)

@@ -25,6 +25,8 @@ pub(crate) struct SwitchOutlook {
     pub(crate) withdrawn: Vec<String>,
     /// Whether the active region has `spec.standby`, and cannot reach this one with it.
     pub(crate) is_unreached: bool,
+    /// Whether the active region has issued client certificates, and this one has no `clientCA` for them.
+    pub(crate) lacks_client_ca: bool,
 }
 
 /// Reads that from the standbys.
@@ -35,8 +37,14 @@ pub(crate) async fn switch_outlook(
     let problems = &mut Vec::new();
     let accesses = observe::accesses(context, &ClusterKey::of_cluster(cluster), problems).await;
     let planned = Box::pin(plan_for_copy(context, cluster, &accesses, problems)).await?;
-    let withdrawn = Comparison::new(&planned.plan, &planned.current).withdrawn();
-    Ok(SwitchOutlook { withdrawn, is_unreached: records_unreached(&planned.current) })
+    let comparison = Comparison::new(&planned.plan, &planned.current);
+    let has_client_ca = cluster.spec.security.as_ref().is_some_and(|security| security.client_ca.is_some());
+    Ok(SwitchOutlook {
+        withdrawn: comparison.withdrawn(),
+        is_unreached: records_unreached(&planned.current),
+        lacks_client_ca: !has_client_ca
+            && comparison.has_foreign_certificates(&cluster.uid().unwrap_or_default()),
+    })
 }
 
 /// Writes this region's own records, and returns what the policy then has of its plan.

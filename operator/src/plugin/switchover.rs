@@ -77,13 +77,8 @@ pub(super) async fn run(
         output::note(&format!("check     {check}"));
     }
 
-    // The operator tries a forced switch once for each generation.
-    if status
-        .standby
-        .as_ref()
-        .is_some_and(|standby| standby.refused_generation == cluster.metadata.generation)
-    {
-        set_promotion(target, &name, Value::Null, None).await.map_err(|error| not_patched(&name, &error))?;
+    if has_refusal(&cluster) {
+        Box::pin(withdraw_refused(target, &name, args.wait)).await?;
     }
     // A null removes the option of an earlier switch.
     let promote = json!({
@@ -97,6 +92,31 @@ pub(super) async fn run(
         set_promotion(target, &name, promote, None).await.map_err(|error| not_patched(&name, &error))?;
     let done = Box::pin(follow(target, &name, primary, generation, args.wait)).await?;
     report(format, &name, &done)
+}
+
+fn has_refusal(cluster: &HoldfastCluster) -> bool {
+    cluster
+        .status
+        .as_ref()
+        .and_then(|status| status.standby.as_ref())
+        .is_some_and(|standby| standby.refusal.is_some())
+}
+
+/// Removes a forced promotion that was refused. The operator tries it again only if it has seen that.
+async fn withdraw_refused(target: &KubeTarget, name: &str, timeout: Duration) -> Result<(), PluginError> {
+    set_promotion(target, name, Value::Null, None).await.map_err(|error| not_patched(name, &error))?;
+    let began = Instant::now();
+    while has_refusal(&target.cluster(Some(name)).await?) {
+        if timeout < began.elapsed() {
+            return Err(refused(
+                name,
+                "the operator does not respond",
+                "check that it runs, and repeat the command",
+            ));
+        }
+        tokio::time::sleep(POLL_PERIOD).await;
+    }
+    Ok(())
 }
 
 /// Asks a member, because the status is some seconds behind a switch to the other region.

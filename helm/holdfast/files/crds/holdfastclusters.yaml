@@ -2208,16 +2208,19 @@ spec:
                     description: The reason for that refusal.
                     nullable: true
                     type: string
-                  refusedGeneration:
-                    description: The `metadata.generation` whose forced promotion was refused. That is not tried again.
-                    format: int64
+                  refusedPromotion:
+                    description: The forced `spec.standby.promote` that was refused, as JSON. It is not tried again.
                     nullable: true
-                    type: integer
+                    type: string
                   revision:
                     default: 0
                     description: The revision that it has.
                     format: int64
                     type: integer
+                  successorClusterId:
+                    description: ID of a cluster in the other region that has replaced this one.
+                    nullable: true
+                    type: string
                 type: object
               version:
                 description: Range of Holdfast versions that the members run.

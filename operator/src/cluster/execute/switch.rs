@@ -17,6 +17,7 @@ use super::bootstrap::status;
 use super::membership::{add_at, client, outcome};
 use super::recovery::{remove_cluster_id, without_cluster};
 use super::{StepContext, StepError, StepOutcome, write_status};
+use crate::cluster::desired::Desired;
 use crate::cluster::observed::{Observed, Slot};
 use crate::cluster::plan::recovery::proposal::id_of;
 use crate::cluster::plan::{Blocked, Guard};
@@ -53,7 +54,7 @@ pub(super) async fn switch(
         };
         if let Some(blocked) = refusal {
             if request.force && blocked.guard == Guard::SwitchRefused {
-                write_status(kube, &cluster, refused(earlier, desired.identity.generation, &blocked)).await?;
+                write_status(kube, &cluster, refused(earlier, desired, &blocked)).await?;
             }
             return Ok(StepOutcome::Blocked(blocked));
         }
@@ -103,9 +104,9 @@ async fn primary_still_serves(context: StepContext<'_>, request: &SwitchoverRequ
 }
 
 /// Returns the status once a forced promotion has been refused.
-fn refused(mut status: HoldfastClusterStatus, generation: i64, blocked: &Blocked) -> HoldfastClusterStatus {
+fn refused(mut status: HoldfastClusterStatus, desired: &Desired, blocked: &Blocked) -> HoldfastClusterStatus {
     let standby = status.standby.get_or_insert_default();
-    standby.refused_generation = Some(generation);
+    standby.refused_promotion = standby::promotion_text(desired);
     standby.refusal = Some(blocked.reason.clone());
     status
 }

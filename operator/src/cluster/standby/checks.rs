@@ -13,7 +13,7 @@ use crate::controller::ControllerContext;
 
 /// Afterwards this region writes the policy, which must end no right that a client has now.
 const GRANTS: &str = "grants";
-/// The active region must reach and trust this one, or its pods cannot follow the switch.
+/// The regions must reach and trust each other, or the pods of the active one cannot follow the switch.
 const TRUST: &str = "trust";
 /// Their names in `promote.ignore`.
 pub(super) const NAMES: [&str; 2] = [GRANTS, TRUST];
@@ -48,7 +48,7 @@ pub(in crate::cluster) async fn run(
 }
 
 fn failures(
-    SwitchOutlook { mut withdrawn, is_unreached }: SwitchOutlook,
+    SwitchOutlook { mut withdrawn, is_unreached, lacks_client_ca }: SwitchOutlook,
 ) -> impl Iterator<Item = (&'static str, String)> {
     if LISTED_MAX < withdrawn.len() {
         let more = withdrawn.split_off(LISTED_MAX).len();
@@ -61,9 +61,13 @@ fn failures(
     );
     let trust = "the active region cannot reach this one with the endpoints, the CA and the token in its spec.standby; \
                  `kubectl holdfast why` shows the cause there";
-    [(!withdrawn.is_empty()).then_some((GRANTS, grants)), is_unreached.then(|| (TRUST, trust.to_owned()))]
-        .into_iter()
-        .flatten()
+    let client_ca = "the active region has issued client certificates, which this one would reject; set spec.security.clientCA";
+    let failures = [
+        (!withdrawn.is_empty()).then_some((GRANTS, grants)),
+        is_unreached.then(|| (TRUST, trust.to_owned())),
+        lacks_client_ca.then(|| (TRUST, client_ca.to_owned())),
+    ];
+    failures.into_iter().flatten()
 }
 
 /// Holds a planned switch back while one of them fails. A switch that has begun goes on.

@@ -87,10 +87,15 @@ pub(crate) fn due_promotion<'a>(desired: &'a Desired, observed: &Observed) -> Op
     (is_for_primary && done.is_none_or(|done| Some(&done.cluster_id) != primary)).then_some(promotion)
 }
 
-/// Returns why this generation's forced promotion was refused. It is not tried again, or any later outage would set it off.
+/// Returns the text by which the status names the promotion in the spec.
+pub(crate) fn promotion_text(desired: &Desired) -> Option<String> {
+    serde_json::to_string(desired.standby.as_ref()?.promote.as_ref()?).ok()
+}
+
+/// Returns why the forced promotion in the spec was refused. It is not tried again, or any later outage would set it off.
 pub(crate) fn final_refusal<'a>(desired: &Desired, observed: &'a Observed) -> Option<&'a str> {
     let status = observed.status.standby.as_ref()?;
-    status.refusal.as_deref().filter(|_| status.refused_generation == Some(desired.identity.generation))
+    status.refusal.as_deref().filter(|_| status.refused_promotion == promotion_text(desired))
 }
 
 /// Whether the status records that the pods are members, or that a recovery has prepared their volumes for that.
@@ -155,6 +160,12 @@ pub(crate) fn has_member_data(observed: &Observed) -> bool {
 pub(super) fn record(desired: &Desired, observed: &mut Observed, now: Timestamp) {
     if desired.standby.is_none() {
         return;
+    }
+    if final_refusal(desired, observed).is_none()
+        && let Some(status) = &mut observed.status.standby
+    {
+        status.refused_promotion = None;
+        status.refusal = None;
     }
     let following = following(desired, observed);
     let progress = most_advanced(observed).map(|Standby { view, progress, .. }| {

@@ -27,7 +27,8 @@ pub(in crate::cluster) async fn retire_primary(
 ) -> Result<(), CallError> {
     let observed = &observation.observed;
     // A cluster that was never a standby has no primary.
-    if desired.standby.is_none() || (!desired.is_standby() && observed.status.standby.is_none()) {
+    let had_primary = observed.status.standby.as_ref().is_some_and(|it| !it.primary_cluster_id.is_empty());
+    if desired.standby.is_none() || (!desired.is_standby() && !had_primary) {
         return Ok(());
     }
     let was_retired = reason_of(&observed.status.conditions, PRIMARY_RETIRED) == Some("Retired");

@@ -28,8 +28,26 @@ pub(in crate::cluster) async fn observe(
         return;
     }
     let health = other_region::health(kube, &desired.identity.namespace, standby).await;
-    observed.other_region = health.ok().map(|health| describe(&health, own));
+    let other = health.ok().map(|health| describe(&health, own));
+    remember(other, observed);
     *asked_at = second_active(observed).is_none().then_some(now);
+}
+
+/// Keeps a successor in the status, so that a later partition cannot hide it.
+fn remember(other: Option<OtherRegion>, observed: &mut Observed) {
+    if let Some(successor) = other.as_ref().filter(|other| other.has_replaced) {
+        observed.status.standby.get_or_insert_default().successor_cluster_id =
+            Some(successor.cluster_id.clone());
+    } else if observed.led().is_some()
+        && !observed.is_retired()
+        && let Some(status) = &mut observed.status.standby
+    {
+        status.successor_cluster_id = None;
+    }
+    let known = observed.status.standby.as_ref().and_then(|status| status.successor_cluster_id.clone());
+    let known =
+        known.map(|cluster_id| OtherRegion { cluster_id, has_replaced: true, ..OtherRegion::default() });
+    observed.other_region = other.clone().filter(|other| other.has_replaced).or(known).or(other);
 }
 
 fn describe(health: &ClusterHealth, own: &str) -> OtherRegion {
@@ -56,4 +74,24 @@ pub(in crate::cluster) fn second_active(observed: &Observed) -> Option<Blocked> 
     );
     (observed.led().is_some() && !observed.is_retired())
         .then_some(Blocked { guard: Guard::ForeignData, reason })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{OtherRegion, remember};
+    use crate::fixtures::{desired, observed};
+
+    #[test]
+    fn a_successor_stays_known_while_the_other_region_does_not_respond() {
+        let mut observed = observed(&desired(|_| {}), 3);
+        observed.slots.values_mut().for_each(|seen| seen.answer = None);
+        remember(None, &mut observed);
+        assert_eq!(observed.successor_found(), None);
+        let successor =
+            OtherRegion { cluster_id: "next".to_owned(), has_replaced: true, ..OtherRegion::default() };
+        for response in [Some(successor), None, Some(OtherRegion::default())] {
+            remember(response, &mut observed);
+            assert_eq!(observed.successor_found(), Some("next"));
+        }
+    }
 }

@@ -75,7 +75,9 @@ pub(super) fn propose(situation: &Situation<'_>) -> Option<RecoveryStatus> {
     });
     recovery.message = sentences.join(". ");
     let outage = available.map(|condition| condition.last_transition_time.0);
-    recovery.id = id_of(&format!("{cluster_id} {outage:?} {source}"));
+    // A confirmation that was given while the standby was known not to have taken over ends with that knowledge.
+    let asked = if situation.observed.other_region.is_some() { " asked" } else { "" };
+    recovery.id = id_of(&format!("{cluster_id} {outage:?} {source}{asked}"));
     Some(recovery)
 }
 

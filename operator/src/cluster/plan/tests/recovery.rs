@@ -208,6 +208,7 @@ fn a_cluster_that_its_standby_has_replaced_is_not_recovered() {
         (plan(&model.desired, &observed, model.now).decision, proposed)
     };
     let (_, proposed) = decide(&model, OtherRegion { standby_revision: Some(7), ..OtherRegion::default() });
+    assert_ne!(proposed.as_ref().map(|it| &it.id), model.desired.recovery.confirm.as_ref());
     assert!(proposed.unwrap().message.contains("The standby in the other region has revision 7"));
 
     let successor = OtherRegion { has_replaced: true, ..OtherRegion::default() };
