@@ -150,7 +150,7 @@ pub struct StandbyStatus {
     /// The forced `spec.standby.promote` that was refused, as JSON. It is not tried again.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub refused_promotion: Option<String>,
-    /// The reason for that refusal.
+    /// The checks that it has failed.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub refusal: Option<String>,
+    pub refused_reason: Option<String>,
 }

@@ -56,6 +56,11 @@ pub(super) fn subject(access: &HoldfastAccess) -> String {
     format!("cert:holdfast://{}", common_name(access))
 }
 
+/// Returns a number for the name of a new binding.
+pub(super) fn nonce() -> u32 {
+    rand::random()
+}
+
 fn uris(access: &HoldfastAccess, binding: &str) -> Vec<String> {
     vec![format!("holdfast://{}", common_name(access)), format!("holdfast-binding:{binding}")]
 }

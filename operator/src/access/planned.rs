@@ -9,7 +9,7 @@ use kube::ResourceExt;
 use crate::access::observe::{self, AccessList, TenantNamespace};
 use crate::access::plan::{PlanInputs, PolicyPlan, Region, plan};
 use crate::access::records::Policy;
-use crate::access::{ClusterKey, apply};
+use crate::access::{ClusterKey, apply, certificate};
 use crate::cluster::{effects, last_valid};
 use crate::controller::ControllerContext;
 use crate::members::began_open;
@@ -49,7 +49,7 @@ impl PlannedPolicy {
             current: &current,
             began_open: began_open(cluster),
             region: Region::of(cluster),
-            nonce: rand::random(),
+            nonce: certificate::nonce(),
         });
         Ok(Self { plan, current, namespaces })
     }

@@ -99,7 +99,7 @@ fn has_refusal(cluster: &HoldfastCluster) -> bool {
         .status
         .as_ref()
         .and_then(|status| status.standby.as_ref())
-        .is_some_and(|standby| standby.refusal.is_some())
+        .is_some_and(|standby| standby.refused_reason.is_some())
 }
 
 /// Removes a forced promotion that was refused. The operator tries it again only if it has seen that.

@@ -2204,12 +2204,12 @@ spec:
                     default: ''
                     description: ID of the primary.
                     type: string
-                  refusal:
-                    description: The reason for that refusal.
-                    nullable: true
-                    type: string
                   refusedPromotion:
                     description: The forced `spec.standby.promote` that was refused, as JSON. It is not tried again.
+                    nullable: true
+                    type: string
+                  refusedReason:
+                    description: The checks that it has failed.
                     nullable: true
                     type: string
                   revision:

@@ -107,7 +107,7 @@ async fn primary_still_serves(context: StepContext<'_>, request: &SwitchoverRequ
 fn refused(mut status: HoldfastClusterStatus, desired: &Desired, blocked: &Blocked) -> HoldfastClusterStatus {
     let standby = status.standby.get_or_insert_default();
     standby.refused_promotion = standby::promotion_text(desired);
-    standby.refusal = Some(blocked.reason.clone());
+    standby.refused_reason = Some(blocked.reason.clone());
     status
 }
 

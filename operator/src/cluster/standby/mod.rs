@@ -95,7 +95,7 @@ pub(crate) fn promotion_text(desired: &Desired) -> Option<String> {
 /// Returns why the forced promotion in the spec was refused. It is not tried again, or any later outage would set it off.
 pub(crate) fn final_refusal<'a>(desired: &Desired, observed: &'a Observed) -> Option<&'a str> {
     let status = observed.status.standby.as_ref()?;
-    status.refusal.as_deref().filter(|_| status.refused_promotion == promotion_text(desired))
+    status.refused_reason.as_deref().filter(|_| status.refused_promotion == promotion_text(desired))
 }
 
 /// Whether the status records that the pods are members, or that a recovery has prepared their volumes for that.
@@ -165,7 +165,7 @@ pub(super) fn record(desired: &Desired, observed: &mut Observed, now: Timestamp)
         && let Some(status) = &mut observed.status.standby
     {
         status.refused_promotion = None;
-        status.refusal = None;
+        status.refused_reason = None;
     }
     let following = following(desired, observed);
     let progress = most_advanced(observed).map(|Standby { view, progress, .. }| {

@@ -163,7 +163,7 @@ fn a_forced_promotion_that_was_refused_does_not_happen_in_a_later_outage() {
     promote(&mut model, PromoteMode::Forced, true);
     let status = model.status.standby.get_or_insert_default();
     status.refused_promotion = crate::cluster::standby::promotion_text(&model.desired);
-    status.refusal = Some("the primary still serves".to_owned());
+    status.refused_reason = Some("the primary still serves".to_owned());
     model.desired.identity.generation += 1;
     assert_eq!(guards(&model.run_for(20)), [Guard::SwitchRefused]);
     model.desired.standby.as_mut().unwrap().promote.as_mut().unwrap().ignore = vec!["primary".to_owned()];
