@@ -168,7 +168,7 @@ pub struct HoldfastAccessStatus {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
     /// The binding that the certificate names. Certificates are valid while it
-    /// exists, and its name is never used again.
+    /// exists. After a withdrawal, it gets a new name.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub certificate_binding: Option<String>,
     /// Conditions of the grant. `Ready` is True once the cluster has it. `Stalled`

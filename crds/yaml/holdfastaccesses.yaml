@@ -166,7 +166,7 @@ spec:
               certificateBinding:
                 description: |-
                   The binding that the certificate names. Certificates are valid while it
-                  exists, and its name is never used again.
+                  exists. After a withdrawal, it gets a new name.
                 nullable: true
                 type: string
               conditions:

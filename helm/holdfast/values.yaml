@@ -93,7 +93,7 @@ podDisruptionBudget:
 # Restrict ingress to the operator and to the members of all its clusters, port by port.
 # Requires a network plugin that enforces NetworkPolicies.
 # Egress is not restricted. If your own policies do that, allow the members of a secured cluster to reach the Kubernetes
-# API server and any OIDC issuers: the leader fetches their signing keys.
+# API server and any OIDC issuers: the leader fetches their signing keys. Allow the operator to reach `spec.standby.endpoints`.
 networkPolicy:
   enabled: false
   # Sources allowed to reach the APIs (ports 7700, 2379 and 2181), in the format of a NetworkPolicy's `from`; all if empty.

@@ -71,7 +71,12 @@ impl PolicyWriter for Client {
 
 /// Reads the records and the namespaces of a cluster.
 pub(super) async fn read(client: &Client) -> Result<Policy, ClientError> {
-    let mut policy = read_records(client).await?;
+    let mut records = Vec::new();
+    records.extend(Box::pin(client.list_records()).await?.value.items.into_iter().map(PolicyRecord::Binding));
+    records.extend(Box::pin(client.list_records()).await?.value.items.into_iter().map(PolicyRecord::Role));
+    records.extend(Box::pin(client.list_records()).await?.value.items.into_iter().map(PolicyRecord::Issuer));
+    records.extend(Box::pin(client.list_records()).await?.value.items.into_iter().map(PolicyRecord::Quota));
+    let mut policy: Policy = records.into_iter().map(|record| (record.key(), record)).collect();
     let mut query = ListQuery::default();
     loop {
         let page = Box::pin(client.list_namespaces(&query)).await?.value;
@@ -82,15 +87,6 @@ pub(super) async fn read(client: &Client) -> Result<Policy, ClientError> {
             return Ok(policy);
         }
     }
-}
-
-async fn read_records(client: &Client) -> Result<Policy, ClientError> {
-    let mut records = Vec::new();
-    records.extend(Box::pin(client.list_records()).await?.value.items.into_iter().map(PolicyRecord::Binding));
-    records.extend(Box::pin(client.list_records()).await?.value.items.into_iter().map(PolicyRecord::Role));
-    records.extend(Box::pin(client.list_records()).await?.value.items.into_iter().map(PolicyRecord::Issuer));
-    records.extend(Box::pin(client.list_records()).await?.value.items.into_iter().map(PolicyRecord::Quota));
-    Ok(records.into_iter().map(|record| (record.key(), record)).collect())
 }
 
 /// Carries out a plan, and returns for each of its groups why it was rejected, if it was.

@@ -1,7 +1,7 @@
 //! The binding that a client certificate names. It is pure.
 //!
 //! A certificate is valid while that binding exists. The binding grants nothing, so each region can keep its own in the policy,
-//! whichever is active. Its name is never used again, so no certificate that was withdrawn becomes valid again.
+//! whichever is active. After a withdrawal it gets a new name, so no earlier certificate becomes valid again.
 
 use holdfast_api::access::Binding;
 use holdfast_crds::HoldfastAccess;
@@ -16,7 +16,7 @@ pub(super) const ROLE: &str = "k8s-certificate";
 const NAMESPACE: &str = "k8s-certificates";
 
 /// Returns the name of the binding that a resource has.
-pub(super) fn find<'a>(policy: &'a Policy, access: &HoldfastAccess) -> Option<&'a str> {
+fn find<'a>(policy: &'a Policy, access: &HoldfastAccess) -> Option<&'a str> {
     let is_own = |record: &PolicyRecord| matches!(record.origin(), Some(Origin::Certificate { uid, .. }) if Some(&uid) == access.metadata.uid.as_ref());
     policy.iter().find(|(_, record)| is_own(record)).map(|((_, name), _)| name.as_str())
 }

@@ -19,7 +19,7 @@ const NOT_IN_FORCE: &str =
 const NOT_SHARED: &str =
     "no certificate is issued: a standby issues one only if both regions have spec.standby with an issuer";
 
-/// What the policy shows about a switch to a standby.
+/// The inputs of the operator's checks before a switch, from the access policy.
 pub(crate) struct SwitchOutlook {
     /// The rights that would end.
     pub(crate) withdrawn: Vec<String>,
@@ -29,7 +29,7 @@ pub(crate) struct SwitchOutlook {
     pub(crate) lacks_client_ca: bool,
 }
 
-/// Reads that from the standbys.
+/// Reads them from the standbys.
 pub(crate) async fn switch_outlook(
     context: &ControllerContext,
     cluster: &HoldfastCluster,

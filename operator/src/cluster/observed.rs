@@ -40,7 +40,7 @@ pub struct Observed {
     pub other_region: Option<OtherRegion>,
 }
 
-/// What a node in the other region reports.
+/// The observed state of the cluster in the other region.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct OtherRegion {
