@@ -60,6 +60,12 @@ pub fn nodes_service(cluster: &str) -> String {
     format!("{cluster}-nodes")
 }
 
+/// Name of the Service that gives the member in a slot an address that outlasts its pod.
+#[must_use]
+pub fn member_service(cluster: &str, slot: u32) -> String {
+    pod(cluster, slot)
+}
+
 /// Name of the Secret with the keys and the admin token.
 #[must_use]
 pub fn keys_secret(cluster: &str) -> String {

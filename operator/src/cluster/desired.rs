@@ -32,7 +32,8 @@ pub struct ClusterSize(u32);
 
 impl ClusterSize {
     /// All valid sizes.
-    pub const ALL: [Self; 4] = [Self(1), Self(3), Self(5), Self(7)];
+    pub const ALL: [Self; 4] = [Self(1), Self(3), Self(5), Self::LARGEST];
+    pub(crate) const LARGEST: Self = Self(7);
 
     /// Returns `None` if `replicas` is not a valid size.
     #[must_use]

@@ -12,13 +12,10 @@ use k8s_openapi::api::policy::v1::{PodDisruptionBudget, PodDisruptionBudgetSpec}
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelectorRequirement;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
-use crate::cluster::build::{matching, owned, selector_labels};
+use crate::cluster::build::{LABEL_POD_NAME, matching, owned, selector_labels};
 use crate::cluster::desired::Desired;
 use crate::cluster::observed::Observed;
 use crate::cluster::plan::{Situation, evictions_must_wait};
-
-/// The label with its own name that a StatefulSet gives each pod when it creates it.
-const LABEL_POD_NAME: &str = "statefulset.kubernetes.io/pod-name";
 
 /// The budget that a cluster should have.
 pub(crate) enum Budget {

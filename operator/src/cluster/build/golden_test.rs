@@ -57,9 +57,7 @@ fn objects(desired: &Desired) -> String {
     }
     if let Some(tls) = desired.security.as_ref().map(|security| &security.tls) {
         let issuer = tls.issuer_ref.as_ref();
-        objects.extend(
-            issuer.map(|issuer| yaml(&issued_certificate(&desired.identity, issuer, &tls.extra_names))),
-        );
+        objects.extend(issuer.map(|issuer| yaml(&issued_certificate(desired, issuer, &tls.extra_names))));
     }
     objects.join("---\n")
 }

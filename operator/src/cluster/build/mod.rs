@@ -54,9 +54,12 @@ pub(crate) use port::is_member_port;
 pub(crate) use restore::recovery_pod;
 pub use restore::restore_job;
 pub(crate) use security::{TLS_PATH, certificate_names, issued_certificate, mode_of, tls_secret};
+pub(crate) use service::member_services;
 pub use service::{client_service, nodes_service, service_monitor};
 pub use stateful_set::{first_claim, stateful_set};
 
+/// The label with its own name that a StatefulSet gives each pod when it creates it.
+const LABEL_POD_NAME: &str = "statefulset.kubernetes.io/pod-name";
 /// The name of the container port of the ZooKeeper API.
 pub(crate) const ZOOKEEPER_PORT_NAME: &str = port::ZOOKEEPER.name;
 /// The variable with which a secured member accepts ZooKeeper clients without TLS.

@@ -11,7 +11,7 @@ use k8s_openapi::api::core::v1::{EnvVar, PodSpec, Secret, Volume, VolumeMount};
 use serde_json::{Value, from_value, json};
 
 use crate::cluster::build::{KEYS_PATH, owned};
-use crate::cluster::desired::{Identity, MemberSecurity};
+use crate::cluster::desired::{ClusterSize, Desired, Identity, MemberSecurity};
 
 /// Mount path of the TLS Secret.
 pub(crate) const TLS_PATH: &str = "/etc/holdfast/tls";
@@ -108,8 +108,8 @@ pub(super) fn secure(pod: &mut PodSpec, identity: &Identity, security: &MemberSe
 }
 
 /// Returns the names of the members' certificate, with the one that members check first.
-pub(crate) fn certificate_names(identity: &Identity, extra: &[String]) -> Vec<String> {
-    let Identity { name, namespace, .. } = identity;
+pub(crate) fn certificate_names(desired: &Desired, extra: &[String]) -> Vec<String> {
+    let Identity { name, namespace, .. } = &desired.identity;
     let service = names::client_service(name);
     let qualified = names::tls_name(name, namespace);
     let pods = format!("*.{}.{namespace}.svc", names::nodes_service(name));
@@ -121,6 +121,12 @@ pub(crate) fn certificate_names(identity: &Identity, extra: &[String]) -> Vec<St
         format!("{pods}.cluster.local"),
         pods,
     ];
+    // These are for the largest cluster, so that a new member never waits for a certificate.
+    let slots = 0..ClusterSize::LARGEST.voters();
+    for slot in slots.filter(|_| desired.pods.zookeeper_namespace.is_some()) {
+        let member = format!("{}.{namespace}.svc", names::member_service(name, slot));
+        all.extend([format!("{member}.cluster.local"), member]);
+    }
     // A DNS name cannot end in a number, but the name of a namespace can be one.
     all.retain(|name| {
         !name.rsplit('.').next().is_some_and(|last| last.bytes().all(|byte| byte.is_ascii_digit()))
@@ -135,10 +141,11 @@ pub(crate) fn certificate_names(identity: &Identity, extra: &[String]) -> Vec<St
 }
 
 /// Builds the cert-manager Certificate of the members.
-pub(crate) fn issued_certificate(identity: &Identity, issuer: &IssuerRef, extra_names: &[String]) -> Value {
+pub(crate) fn issued_certificate(desired: &Desired, issuer: &IssuerRef, extra_names: &[String]) -> Value {
+    let identity = &desired.identity;
     let name = names::issued_certificate(&identity.name);
     let (addresses, dns_names): (Vec<String>, Vec<String>) =
-        certificate_names(identity, extra_names).into_iter().partition(|name| name.parse::<IpAddr>().is_ok());
+        certificate_names(desired, extra_names).into_iter().partition(|name| name.parse::<IpAddr>().is_ok());
     json!({
         "apiVersion": "cert-manager.io/v1",
         "kind": "Certificate",

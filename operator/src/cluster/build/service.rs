@@ -7,7 +7,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::json;
 
 use crate::cluster::build::port::{self, Port};
-use crate::cluster::build::{matching, owned, selector_labels};
+use crate::cluster::build::{LABEL_POD_NAME, matching, owned, selector_labels};
 use crate::cluster::desired::Desired;
 
 /// Builds the Service through which clients reach Ready members.
@@ -19,8 +19,6 @@ pub fn client_service(desired: &Desired) -> Service {
         ServiceType::LoadBalancer => "LoadBalancer",
     };
     let annotations = &desired.service.annotations;
-    let families: Vec<String> =
-        desired.service.ip_families.iter().map(|family| format!("{family:?}")).collect();
     Service {
         metadata: ObjectMeta {
             annotations: (!annotations.is_empty()).then(|| annotations.clone()),
@@ -28,9 +26,7 @@ pub fn client_service(desired: &Desired) -> Service {
         },
         spec: Some(ServiceSpec {
             type_: Some(kind.to_owned()),
-            ip_family_policy: desired.service.ip_family_policy.map(|policy| format!("{policy:?}")),
-            ip_families: (!families.is_empty()).then_some(families),
-            ..service_spec(desired, &[port::API])
+            ..service_spec(desired, &[port::API], with_families(desired))
         }),
         ..Service::default()
     }
@@ -45,10 +41,30 @@ pub fn nodes_service(desired: &Desired) -> Service {
         spec: Some(ServiceSpec {
             cluster_ip: Some("None".to_owned()),
             publish_not_ready_addresses: Some(true),
-            ..service_spec(desired, &port::ALL)
+            ..service_spec(desired, &port::ALL, ServiceSpec::default())
         }),
         ..Service::default()
     }
+}
+
+/// Builds a Service for each voter that serves ZooKeeper clients. Those can name each member, and cache its address for longer
+/// than their sessions last.
+pub(crate) fn member_services(desired: &Desired) -> Vec<Service> {
+    let cluster = &desired.identity.name;
+    let build = |slot| {
+        let mut selector = selector_labels(&desired.identity);
+        selector.insert(LABEL_POD_NAME.to_owned(), names::pod(cluster, slot));
+        Service {
+            metadata: owned(&desired.identity, names::member_service(cluster, slot)),
+            spec: Some(ServiceSpec {
+                selector: Some(selector),
+                ports: Some(vec![port::ZOOKEEPER.service_port()]),
+                ..with_families(desired)
+            }),
+            ..Service::default()
+        }
+    };
+    (0..desired.size.voters()).filter(|_| desired.pods.zookeeper_namespace.is_some()).map(build).collect()
 }
 
 /// Builds the ServiceMonitor. It scrapes all members, Ready or not, because only the headless Service has the
@@ -68,10 +84,20 @@ pub fn service_monitor(desired: &Desired) -> serde_json::Value {
     })
 }
 
-fn service_spec(desired: &Desired, ports: &[Port]) -> ServiceSpec {
+fn service_spec(desired: &Desired, ports: &[Port], base: ServiceSpec) -> ServiceSpec {
     ServiceSpec {
         selector: Some(selector_labels(&desired.identity)),
         ports: Some(port::with_optional(ports, &desired.pods).map(Port::service_port).collect()),
+        ..base
+    }
+}
+
+/// Returns the IP settings of a Service for clients.
+fn with_families(desired: &Desired) -> ServiceSpec {
+    let families = Vec::from_iter(desired.service.ip_families.iter().map(|family| format!("{family:?}")));
+    ServiceSpec {
+        ip_family_policy: desired.service.ip_family_policy.map(|policy| format!("{policy:?}")),
+        ip_families: (!families.is_empty()).then_some(families),
         ..ServiceSpec::default()
     }
 }

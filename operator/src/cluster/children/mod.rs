@@ -13,6 +13,7 @@ mod relabel;
 
 use std::fmt::Debug;
 
+use futures_util::future::join_all;
 use holdfast_crds::names;
 use k8s_openapi::api::core::v1::{Secret, Service};
 use k8s_openapi::api::networking::v1::NetworkPolicy;
@@ -87,14 +88,19 @@ pub(crate) async fn apply(
     if let Some(outage) = Outage::of(situation) {
         outage.keep_stale_reads(&mut clients);
     }
-    let (nodes, clients, budget, policy, monitor) = tokio::join!(
+    // Those of slots that a scale-in has removed stay, so that a later member there gets the same address.
+    let members = Vec::from_iter(build::member_services(desired).iter().map(to_json));
+    let members =
+        members.iter().map(|one| apply_owned(&services, desired, one, "apply the Service of a member"));
+    let (members, nodes, clients, budget, policy, monitor) = tokio::join!(
+        join_all(members),
         apply_owned(&services, desired, &nodes, "apply the headless Service"),
         apply_owned(&services, desired, &clients, "apply the client Service"),
         budget(kube, capabilities, situation),
         network_policy(kube, desired, network_rules),
         service_monitor(kube, capabilities, desired),
     );
-    [nodes, clients, budget, policy, monitor].into_iter().filter_map(Result::err).collect()
+    [nodes, clients, budget, policy, monitor].into_iter().chain(members).filter_map(Result::err).collect()
 }
 
 fn to_json(object: &impl Serialize) -> Value {
@@ -263,6 +269,24 @@ mod tests {
         assert!(missing.contains("ServiceMonitor CRD is not installed"), "{missing}");
         assert_eq!(server.object("services/prod"), Some(theirs));
         assert_eq!(server.changes(), ["PATCH services/prod-nodes"]);
+    }
+
+    #[tokio::test]
+    async fn each_voter_with_the_zookeeper_api_has_a_service_that_its_certificate_names() {
+        let server = ApiServer::with([]);
+        let desired =
+            desired(|spec| spec.zookeeper = serde_json::from_value(json!({"enabled": true})).unwrap());
+        let capabilities = ApiCapabilities { budgets: None, service_monitors: None, platform: None };
+        let observed = observed(&desired, 3);
+        let situation = Situation::new(&desired, &observed, at(0));
+        assert!(Box::pin(apply(&server.client(), &capabilities, &situation, None)).await.is_empty());
+        let names = super::build::certificate_names(&desired, &[]);
+        for name in ["prod-0", "prod-1", "prod-2"] {
+            let spec = &server.object(&format!("services/{name}")).unwrap()["spec"];
+            assert_eq!(spec["selector"]["statefulset.kubernetes.io/pod-name"], name);
+            assert_eq!((&spec["clusterIP"], &spec["ports"][0]["port"]), (&json!(null), &json!(2181)));
+            assert!(names.contains(&format!("{name}.apps.svc")), "{names:?}");
+        }
     }
 
     #[test]

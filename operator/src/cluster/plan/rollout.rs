@@ -77,8 +77,8 @@ pub(super) fn replace_outdated(situation: &Situation<'_>) -> Option<ProposedActi
     Some(transfer.unwrap_or_else(restart))
 }
 
-/// Describes a voter that the ZooKeeper clients of this pod may not find yet. They can name each member, and a rollout that is
-/// faster than their caches leaves them only dead addresses until their sessions expire.
+/// Describes a voter that the ZooKeeper clients of this pod may not find yet. They can name each pod in the headless Service,
+/// and a rollout that is faster than their caches leaves them only dead addresses until their sessions expire.
 fn unresolved_voter(situation: &Situation<'_>, slot: Slot, pod: &ObservedPod) -> Option<String> {
     if !pod.serves_zookeeper || !pod.is_ready {
         return None;

@@ -82,7 +82,7 @@ mod tests {
     fn extra_names_cause_one_renewal_under_the_same_ca() {
         let first = authority(None, START);
         let extra = ["locks.example.com", "fd00:0::7", "10.0.0.7", "prod"].map(str::to_owned);
-        let names = certificate_names(&desired(|_| {}).identity, &extra);
+        let names = certificate_names(&desired(|_| {}), &extra);
         let renewed = Authority::maintain(Some(&first), &names, START).unwrap();
         assert_eq!(renewed.ca, first.ca);
         for name in
@@ -95,9 +95,9 @@ mod tests {
 
     #[test]
     fn a_cluster_in_a_numeric_namespace_gets_a_certificate() {
-        let mut identity = desired(|_| {}).identity;
-        identity.namespace = "42".to_owned();
-        let issued = Authority::maintain(None, &certificate_names(&identity, &[]), START).unwrap();
+        let mut desired = desired(|_| {});
+        desired.identity.namespace = "42".to_owned();
+        let issued = Authority::maintain(None, &certificate_names(&desired, &[]), START).unwrap();
         issued.set.verify("prod.42.svc", START).unwrap();
     }
 

@@ -137,7 +137,7 @@ impl Certificates<'_> {
         let name = names::issued_certificate(&identity.name);
         let api: Api<DynamicObject> =
             Api::namespaced_with(self.kube.clone(), &identity.namespace, &certificate_kind());
-        let certificate = build::issued_certificate(identity, issuer, extra_names);
+        let certificate = build::issued_certificate(self.desired, issuer, extra_names);
         match children::apply_owned(&api, self.desired, &certificate, "apply the Certificate").await {
             Ok(()) => {}
             // An apply creates a missing object, so it is the kind that was not found.
@@ -169,7 +169,7 @@ impl Certificates<'_> {
             };
             Some(Authority { ca, set: parse(secret).ok()? })
         });
-        let all_names = build::certificate_names(&self.desired.identity, extra_names);
+        let all_names = build::certificate_names(self.desired, extra_names);
         let next = Authority::maintain(current.as_ref(), &all_names, self.now)
             .map_err(|error| unavailable(format!("issue the members' certificate: {error}")))?;
         if current.as_ref() != Some(&next) {

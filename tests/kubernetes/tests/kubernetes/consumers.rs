@@ -23,6 +23,7 @@ pub(crate) async fn run_steps(suite: &Suite) -> Result<()> {
     let cluster = follow_readme(suite).await?;
     let holding = async {
         let locks = suite.stage("Curator, kazoo and etcdctl acquire locks", acquire(&cluster)).await?;
+        suite.step("they keep them through three quick restarts", restart_all(&cluster, &locks)).await?;
         suite
             .step("they keep them through a renewal and a change of leader", renew(&cluster, &locks))
             .await?;
@@ -50,7 +51,7 @@ async fn acquire(cluster: &KubeCluster) -> Result<Vec<String>> {
         kube.patch(&object, &json!({ "spec": { "certificate": { "lifetimeMinutes": 5 } } })).await?;
         kube.wait(&object, "jsonpath={.status.observedGeneration}=2", TIMEOUT).await?;
     }
-    let servers = APIS.block_with("prod-0.prod-nodes")?;
+    let servers = APIS.block_with("prod-0.")?;
     let script = PASSWORD.block_with("KazooClient")?
         + "client.add_listener(print)\nclient.Lock('/locks/kazoo').acquire()\nprint('held')\n__import__('signal').pause()";
     let commands = [
@@ -116,6 +117,15 @@ async fn change_leader(cluster: &KubeCluster) -> Result<()> {
     cluster.replaced(&pod).await?;
     ensure!(before.term < cluster.settled().await?.term);
     Ok(())
+}
+
+/// Replaces the pods faster than the caches of a Java client forget their addresses.
+async fn restart_all(cluster: &KubeCluster, locks: &[String]) -> Result<()> {
+    for pod in cluster.pods().await? {
+        cluster.kube.kubectl(&["delete", "pod", crate::pods::name(&pod), "--wait=false"]).await?;
+        cluster.replaced(&pod).await?;
+    }
+    expect_held(cluster, locks).await
 }
 
 async fn renew(cluster: &KubeCluster, locks: &[String]) -> Result<()> {

@@ -28,7 +28,7 @@ pub(super) fn days(count: i64) -> Timestamp {
 }
 
 pub(super) fn authority(current: Option<&Authority>, now: Timestamp) -> Authority {
-    Authority::maintain(current, &certificate_names(&desired(|_| {}).identity, &[]), now).unwrap()
+    Authority::maintain(current, &certificate_names(&desired(|_| {}), &[]), now).unwrap()
 }
 
 /// The report of a member that has loaded this set and has the issuer's keys.
