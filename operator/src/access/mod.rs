@@ -8,6 +8,7 @@
 //! | `observe` | Reads the namespaces and the `HoldfastAccess` resources. |
 //! | `plan`, `planned` | Compute the desired policy. The first is pure. |
 //! | `records` | The policy records, their names and their ownership. |
+//! | `markers` | Records that only carry a fact to standbys and backups. Pure. |
 //! | `apply` | Makes the cluster's policy equal to a plan. |
 //! | `trust` | Writes the ConfigMaps with the CA and the endpoint. |
 //! | `certificate`, `key_store` | Write the Secrets with client certificates. |
@@ -21,6 +22,7 @@ mod apply;
 mod certificate;
 mod certificate_binding;
 mod key_store;
+mod markers;
 mod observe;
 mod plan;
 mod planned;

@@ -8,19 +8,13 @@ use holdfast_crds::cluster::{IssuerSpec, SecuritySpec};
 use holdfast_crds::{HoldfastAccess, HoldfastCluster};
 use kube::ResourceExt;
 
+use crate::access::markers::{self, BEGAN_OPEN, TWO_REGIONS};
 use crate::access::observe::{AccessList, TenantNamespace};
 use crate::access::records::{Origin, Policy, PolicyKind, PolicyRecord, RecordKey};
 use crate::access::{certificate, certificate_binding};
 
 /// The Holdfast namespace of the pods in the cluster's own Kubernetes namespace.
 pub(super) const DEFAULT_NAMESPACE: &str = "default";
-/// The marker of a cluster with `spec.standby`. Only such a one keeps the certificates of another region.
-const TWO_REGIONS: &str = "k8s-two-regions";
-/// The marker of one that cannot reach the other region with those settings, so that its pods could not follow a switch.
-const UNREACHED: &str = "k8s-standby-unreached";
-/// The marker that records that the cluster has been open. Backups and standbys have it too, so the
-/// clients of a copy stay in the same Holdfast namespace.
-const BEGAN_OPEN: &str = "k8s-began-open";
 /// Limit of the `HoldfastAccess` resources of one tenant for one cluster. Those with a certificate count first, then the oldest.
 pub(super) const TENANT_ACCESSES_MAX: usize = 64;
 /// Limit of the subjects and rule names in them, so that no tenant can fill the policy.
@@ -48,6 +42,8 @@ pub(super) struct PlanInputs<'a> {
     pub(super) began_open: bool,
     /// Present if the cluster has `spec.standby`.
     pub(super) region: Option<Region<'a>>,
+    /// The fingerprint of the other region's certificate, if the pods of this one can reach and trust it.
+    pub(super) reached: Option<&'a str>,
     /// A random number, for names that were never used.
     pub(super) nonce: u32,
 }
@@ -125,18 +121,6 @@ fn tenant_record(tenant: &str) -> String {
     format!("k8s-tenant-{tenant}")
 }
 
-pub(super) fn records_open_past(policy: &Policy) -> bool {
-    policy.contains_key(&(PolicyKind::Role, BEGAN_OPEN.to_owned()))
-}
-
-pub(super) fn records_unreached(policy: &Policy) -> bool {
-    policy.contains_key(&(PolicyKind::Role, UNREACHED.to_owned()))
-}
-
-pub(super) fn records_two_regions(policy: &Policy) -> bool {
-    policy.contains_key(&(PolicyKind::Role, TWO_REGIONS.to_owned()))
-}
-
 /// Returns the UID of the Kubernetes namespace that a tenant's data belongs to.
 pub(super) fn tenant_uid<'a>(policy: &'a Policy, name: &str) -> Option<&'a str> {
     let Some(PolicyRecord::Quota(quota)) = policy.get(&(PolicyKind::Quota, tenant_record(name))) else {
@@ -157,12 +141,15 @@ pub(super) fn plan(inputs: &PlanInputs<'_>) -> PolicyPlan {
     let mut plan = PolicyPlan { groups: vec![home_group(inputs.home)], ..PolicyPlan::default() };
     plan.groups.extend(inputs.security.issuers.iter().map(issuer_group));
     let has_certificates = inputs.accesses.items.iter().any(|access| access.spec.certificate.is_some());
-    let markers = [
-        (BEGAN_OPEN, inputs.began_open || records_open_past(inputs.current)),
-        (TWO_REGIONS, inputs.region.is_some()),
-        (certificate_binding::ROLE, has_certificates || inputs.region.is_some()),
+    let facts = [
+        (BEGAN_OPEN, None, inputs.began_open || markers::is_set(inputs.current, BEGAN_OPEN)),
+        (TWO_REGIONS, inputs.reached, inputs.region.is_some()),
+        (certificate_binding::ROLE, None, has_certificates || inputs.region.is_some()),
     ];
-    plan.groups.extend(markers.into_iter().filter(|(_, is_set)| *is_set).map(|(name, _)| marker_group(name)));
+    for (name, value, _) in facts.into_iter().filter(|(_, _, is_set)| *is_set) {
+        plan.groups
+            .push(RecordGroup { origin: Origin::Cluster, records: vec![markers::record(name, value)] });
+    }
     plan.revokes_last = inputs.region.is_some();
     for (name, namespace) in inputs.namespaces.iter().filter(|(name, _)| *name != inputs.home) {
         let uid = match namespace {
@@ -313,22 +300,6 @@ fn home_group(home: &str) -> RecordGroup {
     };
     let records = vec![PolicyRecord::Quota(quota), user_binding(name, home, DEFAULT_NAMESPACE, &origin)];
     RecordGroup { origin, records }
-}
-
-impl PolicyPlan {
-    /// Adds that the other region cannot be reached, which that reads from its copy of the policy.
-    pub(super) fn mark_unreached(&mut self) {
-        self.stale.retain(|(kind, name)| *kind != PolicyKind::Role || name != UNREACHED);
-        self.groups.push(marker_group(UNREACHED));
-    }
-}
-
-/// Returns a role that only records a fact. A role needs a rule, so it allows reading the key of its own name.
-fn marker_group(name: &str) -> RecordGroup {
-    let rule = Rule { verb: Verb::Read, resource: Resource::Keys, name: name.to_owned() };
-    let role =
-        Role { name: name.to_owned(), rules: vec![rule], managed_by: Some(Origin::Cluster.managed_by()) };
-    RecordGroup { origin: Origin::Cluster, records: vec![PolicyRecord::Role(role)] }
 }
 
 fn issuer_group(spec: &IssuerSpec) -> RecordGroup {

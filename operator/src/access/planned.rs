@@ -22,12 +22,13 @@ pub(super) struct PlannedPolicy {
 }
 
 impl PlannedPolicy {
-    /// Plans against the policy that `client` reads.
+    /// Plans against the policy that `client` reads. `reached` is that of [`PlanInputs`].
     pub(super) async fn new(
         context: &ControllerContext,
         cluster: &HoldfastCluster,
         client: &Client,
         accesses: &AccessList,
+        reached: Option<&str>,
         problems: &mut Vec<String>,
     ) -> Result<Self, String> {
         let key = ClusterKey::of_cluster(cluster);
@@ -49,6 +50,7 @@ impl PlannedPolicy {
             current: &current,
             began_open: began_open(cluster),
             region: Region::of(cluster),
+            reached,
             nonce: certificate::nonce(),
         });
         Ok(Self { plan, current, namespaces })

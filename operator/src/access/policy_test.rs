@@ -8,6 +8,7 @@ use holdfast_crds::cluster::{SecurityMode, SecuritySpec};
 use serde_json::{Value, json};
 
 use crate::access::apply::{PolicyWriter, WriteError, apply};
+use crate::access::markers::is_unconfirmed;
 use crate::access::observe::{AccessList, TenantNamespace};
 use crate::access::plan::{
     Ineligible, PlanInputs, PolicyPlan, Region, TENANT_ACCESSES_MAX, TENANT_BYTES_MAX,
@@ -27,6 +28,7 @@ struct TestCluster {
     accesses: AccessList,
     began_open: bool,
     region: Option<Region<'static>>,
+    reached: Option<&'static str>,
     policy: Policy,
     writes: usize,
     /// The number of writes after which the cluster is unavailable.
@@ -64,6 +66,7 @@ impl TestCluster {
             accesses: AccessList::default(),
             began_open: false,
             region: None,
+            reached: None,
             policy: Policy::new(),
             writes: 0,
             writes_max: usize::MAX,
@@ -118,6 +121,7 @@ impl TestCluster {
             current: &self.policy,
             began_open: self.began_open,
             region: self.region,
+            reached: self.reached,
             nonce: self.writes.try_into().unwrap(),
         })
     }
@@ -240,7 +244,7 @@ async fn a_copy_of_the_policy_keeps_the_record_of_an_open_past() {
     for (began_open, is_recorded) in [(false, false), (true, true), (false, true)] {
         cluster.began_open = began_open;
         cluster.reconcile().await;
-        assert_eq!(super::plan::records_open_past(&cluster.policy), is_recorded);
+        assert_eq!(super::markers::is_set(&cluster.policy, super::markers::BEGAN_OPEN), is_recorded);
     }
 }
 
@@ -472,8 +476,6 @@ async fn regions() -> [TestCluster; 2] {
 #[tokio::test]
 async fn each_region_keeps_and_withdraws_its_own_certificates_whichever_is_active() {
     let [mut eu, mut us] = regions().await;
-    let has_foreign = |own| Comparison::new(&eu.plan(), &eu.policy).has_foreign_certificates(own);
-    assert_eq!([has_foreign("eu"), has_foreign("us")], [false, true]);
     us.follow(&mut eu).await;
     let names = [&eu, &us].map(|region| region.plan().certificate_bindings.into_values().next().unwrap());
     let valid = |active: &TestCluster| names.each_ref().map(|name| active.has(PolicyKind::Binding, name));
@@ -521,4 +523,19 @@ async fn a_standby_knows_which_rights_differ_from_those_in_force() {
         assert_eq!(comparison.withdrawn(), withdrawn);
         assert_eq!(plan.groups.iter().all(|group| comparison.is_in_force(group)), withdrawn.is_empty());
     }
+}
+
+#[tokio::test]
+async fn the_active_region_confirms_only_the_certificate_that_it_has_reached() {
+    let [mut eu, _] = regions().await;
+    for (reached, unconfirmed) in
+        [(None, [true, true]), (Some("old"), [false, true]), (Some("new"), [true, false])]
+    {
+        eu.reached = reached;
+        eu.reconcile().await;
+        assert_eq!(["old", "new"].map(|served| is_unconfirmed(&eu.policy, served)), unconfirmed);
+    }
+    eu.region = None;
+    eu.reconcile().await;
+    assert!(!is_unconfirmed(&eu.policy, "old"));
 }

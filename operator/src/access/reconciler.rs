@@ -11,8 +11,9 @@ use kube::{Api, Resource, ResourceExt};
 
 use crate::access::apply::{self, WriteError};
 use crate::access::certificate::{self, CertificateIssuer, NotIssued};
+use crate::access::markers::{self, BEGAN_OPEN};
 use crate::access::observe::{self, AccessList, TenantNamespace, is_available};
-use crate::access::plan::{DEFAULT_NAMESPACE, Ineligible, access_binding, records_open_past};
+use crate::access::plan::{DEFAULT_NAMESPACE, Ineligible, access_binding};
 use crate::access::planned::PlannedPolicy;
 use crate::access::records::Origin;
 use crate::access::trust::{TrustMaps, trusted_cas};
@@ -170,7 +171,9 @@ impl AccessReconciler {
         let written = if is_standby {
             Box::pin(standby::write_policy(&self.context, cluster, accesses, problems)).await
         } else {
-            Box::pin(self.write_policy(cluster, accesses, problems)).await
+            let reached = Box::pin(self.reach_other_region(cluster, problems)).await;
+            let reached = reached.filter(|_| maps.has_ca_reached_pods(now()));
+            Box::pin(self.write_policy(cluster, accesses, reached.as_deref(), problems)).await
         };
         let written = match written {
             Ok(written) => written,
@@ -184,7 +187,7 @@ impl AccessReconciler {
             }
         };
         let PlannedPolicy { plan, current, namespaces } = &written.planned;
-        maps.began_open = records_open_past(current);
+        maps.began_open = markers::is_set(current, BEGAN_OPEN);
         // A pod starts once its ConfigMap exists, so that comes after its binding.
         for (tenant, namespace) in namespaces {
             let is_active = matches!(namespace, TenantNamespace::Exists { is_terminating: false, .. });
@@ -213,27 +216,36 @@ impl AccessReconciler {
         Ok(if must_poll { Requeue::Polling } else { otherwise })
     }
 
+    /// Returns the fingerprint of the certificate with which the other region responds to the settings in `spec.standby`.
+    async fn reach_other_region(
+        &self,
+        cluster: &HoldfastCluster,
+        problems: &mut Vec<String>,
+    ) -> Option<String> {
+        let namespace = cluster.namespace().unwrap_or_default();
+        match Box::pin(other_region::health(&self.context.kube, &namespace, cluster.spec.standby.as_ref()?))
+            .await
+        {
+            Ok(health) => Some(health.status.access?.certificate_fingerprint),
+            Err(error) => {
+                problems.push(format!("reach the other region with the settings in spec.standby: {error}"));
+                None
+            }
+        }
+    }
+
     async fn write_policy(
         &self,
         cluster: &HoldfastCluster,
         accesses: &AccessList,
+        reached: Option<&str>,
         problems: &mut Vec<String>,
     ) -> Result<WrittenPolicy, String> {
         let client = service_client(&self.context.kube, cluster).await.map_err(|error| error.to_string())?;
         let mut client = client.with_deadline(CALL_DEADLINE);
-        let mut planned =
-            Box::pin(PlannedPolicy::new(&self.context, cluster, &client, accesses, problems)).await?;
-        if let Some(standby) = &cluster.spec.standby
-            && let Err(error) = Box::pin(other_region::health(
-                &self.context.kube,
-                &cluster.namespace().unwrap_or_default(),
-                standby,
-            ))
-            .await
-        {
-            problems.push(format!("reach the other region with the settings in spec.standby: {error}"));
-            planned.plan.mark_unreached();
-        }
+        let planned =
+            Box::pin(PlannedPolicy::new(&self.context, cluster, &client, accesses, reached, problems))
+                .await?;
         let rejections = apply::apply(&mut client, &planned.plan, &planned.current).await;
         let rejections = rejections.map_err(|error: WriteError| error.to_string())?;
         Ok(WrittenPolicy { planned, rejections, pending: BTreeMap::new() })

@@ -5,7 +5,8 @@
 
 use std::collections::BTreeSet;
 
-use crate::access::plan::{PolicyPlan, RecordGroup, Region, records_two_regions, tenant_uid};
+use crate::access::markers::{self, TWO_REGIONS};
+use crate::access::plan::{PolicyPlan, RecordGroup, Region, tenant_uid};
 use crate::access::records::{Origin, Policy, PolicyKind, PolicyRecord, RecordKey};
 
 fn is_of_certificate(record: &PolicyRecord) -> bool {
@@ -56,12 +57,6 @@ impl<'a> Comparison<'a> {
         self.current_rights.difference(&rights(self.next.values(), &self.next)).cloned().collect()
     }
 
-    /// Whether another region than this one has issued certificates.
-    pub(super) fn has_foreign_certificates(&self, own: &str) -> bool {
-        let mut origins = self.current.values().filter_map(PolicyRecord::origin);
-        origins.any(|origin| matches!(origin, Origin::Certificate { cluster, .. } if cluster != own))
-    }
-
     /// Whether the active region grants all that this group does.
     pub(super) fn is_in_force(&self, group: &RecordGroup) -> bool {
         rights(&group.records, &self.next).is_subset(&self.current_rights)
@@ -83,7 +78,7 @@ impl<'a> Comparison<'a> {
             is_due.then(|| RecordGroup { origin: group.origin.clone(), records: vec![record.clone()] })
         };
         // Only then are namespaces of the same name one tenant.
-        let may_certify = region.trusts_other && records_two_regions(self.current);
+        let may_certify = region.trusts_other && markers::is_set(self.current, TWO_REGIONS);
         PolicyPlan {
             groups: self.plan.groups.iter().filter(|_| may_certify).filter_map(missing).collect(),
             stale: self.plan.stale.iter().filter(is_own).cloned().collect(),

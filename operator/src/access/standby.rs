@@ -1,15 +1,16 @@
 //! The access to a cluster while the other region is active.
 
+use holdfast_api::client::Client;
 use holdfast_crds::HoldfastCluster;
 use kube::ResourceExt;
 
 use crate::access::observe::{self, AccessList};
-use crate::access::plan::{Region, has_tenant, records_unreached};
+use crate::access::plan::{Region, has_tenant};
 use crate::access::planned::PlannedPolicy;
 use crate::access::reconciler::{CALL_DEADLINE, CERTIFICATE_PENDING, CLUSTER_UNAVAILABLE, WrittenPolicy};
 use crate::access::records::{Origin, PolicyKind};
 use crate::access::regions::Comparison;
-use crate::access::{ClusterKey, apply};
+use crate::access::{ClusterKey, apply, markers};
 use crate::controller::ControllerContext;
 use crate::members::service_client;
 use crate::other_region;
@@ -23,10 +24,8 @@ const NOT_SHARED: &str =
 pub(crate) struct SwitchOutlook {
     /// The rights that would end.
     pub(crate) withdrawn: Vec<String>,
-    /// Whether the active region has `spec.standby`, and cannot reach this one with it.
-    pub(crate) is_unreached: bool,
-    /// Whether the active region has issued client certificates, and this one has no `clientCA` for them.
-    pub(crate) lacks_client_ca: bool,
+    /// Whether the active region has `spec.standby`, and has not confirmed that its pods can use this one.
+    pub(crate) is_unconfirmed: bool,
 }
 
 /// Reads them from the standbys.
@@ -36,14 +35,13 @@ pub(crate) async fn switch_outlook(
 ) -> Result<SwitchOutlook, String> {
     let problems = &mut Vec::new();
     let accesses = observe::accesses(context, &ClusterKey::of_cluster(cluster), problems).await;
-    let planned = Box::pin(plan_for_copy(context, cluster, &accesses, problems)).await?;
-    let comparison = Comparison::new(&planned.plan, &planned.current);
-    let has_client_ca = cluster.spec.security.as_ref().is_some_and(|security| security.client_ca.is_some());
+    let copy = copy_client(context, cluster).await?;
+    let planned = Box::pin(PlannedPolicy::new(context, cluster, &copy, &accesses, None, problems)).await?;
+    let access = Box::pin(copy.cluster_status()).await.map_err(|error| error.to_string())?.value.access;
+    let fingerprint = access.map(|access| access.certificate_fingerprint).unwrap_or_default();
     Ok(SwitchOutlook {
-        withdrawn: comparison.withdrawn(),
-        is_unreached: records_unreached(&planned.current),
-        lacks_client_ca: !has_client_ca
-            && comparison.has_foreign_certificates(&cluster.uid().unwrap_or_default()),
+        withdrawn: Comparison::new(&planned.plan, &planned.current).withdrawn(),
+        is_unconfirmed: markers::is_unconfirmed(&planned.current, &fingerprint),
     })
 }
 
@@ -55,21 +53,25 @@ pub(super) async fn write_policy(
     problems: &mut Vec<String>,
 ) -> Result<WrittenPolicy, String> {
     let region = Region::of(cluster).ok_or("the cluster has no spec.standby")?;
-    let mut planned = Box::pin(plan_for_copy(context, cluster, accesses, problems)).await?;
-    let changes = Comparison::new(&planned.plan, &planned.current).own_changes(region);
     let mut why_not_certified = NOT_SHARED.to_owned();
-    if !changes.groups.is_empty() || !changes.stale.is_empty() {
-        match Box::pin(write_to_primary(context, cluster, region, accesses)).await {
-            Ok(written) => planned = written,
-            Err(cause) => {
+    // The primary comes first, because the copy can lag, or be of a cluster that a recovery has replaced.
+    let mut planned = match Box::pin(write_to_primary(context, cluster, region, accesses, problems)).await {
+        Ok(written) => written,
+        Err(cause) => {
+            let copy = copy_client(context, cluster).await?;
+            let planned =
+                Box::pin(PlannedPolicy::new(context, cluster, &copy, accesses, None, problems)).await?;
+            let changes = Comparison::new(&planned.plan, &planned.current).own_changes(region);
+            if !changes.groups.is_empty() || !changes.stale.is_empty() {
                 let cause = format!(
                     "the operator cannot change the policy at spec.standby.endpoints, which needs the role admin: {cause}"
                 );
                 why_not_certified = format!("no certificate is issued: {cause}");
                 problems.push(cause);
             }
+            planned
         }
-    }
+    };
 
     let comparison = Comparison::new(&planned.plan, &planned.current);
     let lacks_binding = |name: &String| !planned.current.contains_key(&(PolicyKind::Binding, name.clone()));
@@ -86,30 +88,25 @@ pub(super) async fn write_policy(
     Ok(WrittenPolicy { rejections: vec![None; planned.plan.groups.len()], planned, pending })
 }
 
-/// Plans against the policy that the standbys have.
-async fn plan_for_copy(
-    context: &ControllerContext,
-    cluster: &HoldfastCluster,
-    accesses: &AccessList,
-    problems: &mut Vec<String>,
-) -> Result<PlannedPolicy, String> {
+/// Returns a client that reads the policy that the standbys have.
+async fn copy_client(context: &ControllerContext, cluster: &HoldfastCluster) -> Result<Client, String> {
     let client = service_client(&context.kube, cluster).await.map_err(|error| error.to_string())?;
-    let client = client.with_deadline(CALL_DEADLINE).with_stale_reads();
-    PlannedPolicy::new(context, cluster, &client, accesses, problems).await
+    Ok(client.with_deadline(CALL_DEADLINE).with_stale_reads())
 }
 
-/// Plans again, because the copy can lag, and writes the changes. The result has the records that were written.
+/// Plans against the primary's policy, and writes this region's changes. The result has the records that were written.
 async fn write_to_primary(
     context: &ControllerContext,
     cluster: &HoldfastCluster,
     region: Region<'_>,
     accesses: &AccessList,
+    problems: &mut Vec<String>,
 ) -> Result<PlannedPolicy, String> {
     let standby = cluster.spec.standby.as_ref().ok_or("the cluster has no spec.standby")?;
     let client = other_region::client(&context.kube, &cluster.namespace().unwrap_or_default(), standby).await;
     let mut client = client.map_err(|error| error.to_string())?.with_deadline(CALL_DEADLINE);
     let mut planned =
-        Box::pin(PlannedPolicy::new(context, cluster, &client, accesses, &mut Vec::new())).await?;
+        Box::pin(PlannedPolicy::new(context, cluster, &client, accesses, None, problems)).await?;
     let changes = Comparison::new(&planned.plan, &planned.current).own_changes(region);
     let rejections =
         apply::apply(&mut client, &changes, &planned.current).await.map_err(|error| error.to_string())?;

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use holdfast_crds::access::trust_config_map;
 use holdfast_crds::{HoldfastCluster, names};
+use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::api::{DeleteParams, ListParams, Preconditions};
 use kube::{Api, Resource, ResourceExt};
@@ -14,7 +15,7 @@ use crate::access::plan::DEFAULT_NAMESPACE;
 use crate::access::{ClusterKey, INCOMPLETE};
 use crate::cluster::build::{Overrides, set_labels};
 use crate::controller::{ControllerContext, scoped_api};
-use crate::kubernetes::{CallError, describe_error, is_not_found, post_params};
+use crate::kubernetes::{CallError, describe_error, is_not_found, now, post_params};
 use crate::members::{API_PORT, began_open, ca_bundle, referenced_text};
 
 /// Label on the operator's trust ConfigMaps. Its value is their namespace, so a user's copy in another namespace is
@@ -22,6 +23,10 @@ use crate::members::{API_PORT, began_open, ca_bundle, referenced_text};
 pub(super) const LABEL_TRUST: &str = "holdfast.dev/trust";
 /// Annotation with the UID and the generation of the cluster whose policy has been written.
 const ANNOTATION_SYNCED: &str = "holdfast.dev/access-synced";
+/// Annotation with the time at which the CAs were last changed.
+const ANNOTATION_CA_CHANGED: &str = "holdfast.dev/ca-changed";
+/// The longest time that a kubelet takes to update a ConfigMap in a pod.
+const KUBELET_DELAY: SignedDuration = SignedDuration::from_secs(90);
 
 /// Returns what the cluster's current generation still waits for, or `None` once its default binding and its own
 /// trust ConfigMap are in place, and every other record and ConfigMap has been attempted. No tenant can delay that.
@@ -120,6 +125,14 @@ impl<'a> TrustMaps<'a> {
         self.existing.iter().filter(|(_, found)| is_managed(found)).map(|(name, _)| name.clone()).collect()
     }
 
+    /// Whether all pods have the present CAs.
+    pub(super) fn has_ca_reached_pods(&self, now: Timestamp) -> bool {
+        let changes = self.existing.values().filter(|map| is_managed(map));
+        let mut changes =
+            changes.filter_map(|map| map.annotations().get(ANNOTATION_CA_CHANGED)?.parse().ok());
+        changes.all(|changed: Timestamp| changed + KUBELET_DELAY <= now)
+    }
+
     /// Creates or updates the ConfigMap of a namespace. `is_synced` records that the cluster's policy is written.
     pub(super) async fn write(
         &mut self,
@@ -137,6 +150,9 @@ impl<'a> TrustMaps<'a> {
         wanted.metadata.namespace = Some(namespace.to_owned());
         wanted.labels_mut().insert(LABEL_TRUST.to_owned(), namespace.to_owned());
         set_labels(&mut wanted.metadata, &Overrides::of(cluster).labels);
+        if wanted.data.as_ref().and_then(|data| data.get(names::SECRET_CA)).is_some_and(|old| old != ca) {
+            wanted.annotations_mut().insert(ANNOTATION_CA_CHANGED.to_owned(), now().to_string());
+        }
         let data = wanted.data.insert(data(cluster, ca, namespace));
         if self.began_open {
             data.remove("namespace");
@@ -199,7 +215,7 @@ mod tests {
     use holdfast_crds::{HoldfastCluster, HoldfastClusterStatus};
     use serde_json::json;
 
-    use super::{LABEL_TRUST, TrustMaps, cluster_of, data, pending};
+    use super::{KUBELET_DELAY, LABEL_TRUST, TrustMaps, cluster_of, data, now, pending};
     use crate::controller::ControllerContext;
     use crate::fixtures::api_server::ApiServer;
     use crate::fixtures::{cluster, image};
@@ -240,6 +256,18 @@ mod tests {
         assert_eq!(pending(&context.kube, &cluster).await, None);
         cluster.metadata.generation = Some(8);
         assert!(pending(&context.kube, &cluster).await.is_some());
+    }
+
+    #[tokio::test]
+    async fn pods_have_a_changed_ca_only_after_the_delay_of_their_kubelet() {
+        let server = ApiServer::with([]);
+        let context = context(&server);
+        let mut maps = TrustMaps::list(&context, &cluster_of(NAME).unwrap(), &mut Vec::new()).await;
+        for (ca, has_arrived) in [("first", true), ("first", true), ("second", false), ("second", false)] {
+            maps.write(&secured(false), ca, "apps", true).await.unwrap();
+            assert_eq!(maps.has_ca_reached_pods(now()), has_arrived, "{ca}");
+        }
+        assert!(maps.has_ca_reached_pods(now() + KUBELET_DELAY));
     }
 
     #[tokio::test]

@@ -68,6 +68,9 @@ pub struct SuccessionView {
     pub switching: bool,
     /// The node's `--access` mode.
     pub access: String,
+    /// SHA-256 of each CA that the node accepts for client certificates.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub client_cas: Vec<String>,
     /// The namespace of the node's etcd API, if it has that.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub etcd_namespace: Option<String>,
@@ -183,7 +186,7 @@ impl HandoverRequest {
 open_enum! {
     /// A check before a switch that an administrator can override.
     SwitchCheck {
-        /// The standby protects the data at least as well as the primary does.
+        /// The standby protects the data at least as well as the primary does, and accepts its clients' certificates.
         Access = "access",
         /// The standby has the primary's etcd and ZooKeeper APIs.
         Apis = "apis",

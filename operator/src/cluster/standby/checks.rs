@@ -48,7 +48,7 @@ pub(in crate::cluster) async fn run(
 }
 
 fn failures(
-    SwitchOutlook { mut withdrawn, is_unreached, lacks_client_ca }: SwitchOutlook,
+    SwitchOutlook { mut withdrawn, is_unconfirmed }: SwitchOutlook,
 ) -> impl Iterator<Item = (&'static str, String)> {
     if LISTED_MAX < withdrawn.len() {
         let more = withdrawn.split_off(LISTED_MAX).len();
@@ -59,13 +59,11 @@ fn failures(
          HoldfastAccess resources here",
         withdrawn.join(", ")
     );
-    let trust = "the active region cannot reach this one with the endpoints, the CA and the token in its spec.standby; \
-                 `kubectl holdfast why` shows the cause there";
-    let client_ca = "the active region has issued client certificates, which this one would reject; set spec.security.clientCA";
+    let trust = "the active region has not confirmed that its pods can reach and trust this one; that takes up to 2 minutes \
+                 after a change of a CA, and otherwise `kubectl holdfast why` shows the cause there";
     let failures = [
         (!withdrawn.is_empty()).then_some((GRANTS, grants)),
-        is_unreached.then(|| (TRUST, trust.to_owned())),
-        lacks_client_ca.then(|| (TRUST, client_ca.to_owned())),
+        is_unconfirmed.then(|| (TRUST, trust.to_owned())),
     ];
     failures.into_iter().flatten()
 }

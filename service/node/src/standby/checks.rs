@@ -80,6 +80,14 @@ impl<'a> Checks<'a> {
                 format!("the primary runs with --access enforced, and this standby with {}", own.access);
             self.add_overridable(SwitchCheck::Access, Some(why));
         }
+        if let Some(ca) = primary.client_cas.iter().find(|ca| !own.client_cas.contains(ca)) {
+            let why = format!(
+                "clients with a certificate from the CA with the SHA-256 {} would lose their locks; add it to the \
+                 --client-ca-file of this standby (on Kubernetes, spec.security.clientCA), or remove it from the primary's",
+                printable(ca)
+            );
+            self.add_overridable(SwitchCheck::Access, Some(why));
+        }
         let apis = [
             ("etcd", primary.etcd_namespace, own.etcd_namespace),
             ("zookeeper", primary.zookeeper_namespace, own.zookeeper_namespace),

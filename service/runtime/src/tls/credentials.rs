@@ -83,11 +83,15 @@ pub(super) struct ClientTrust {
     /// The same, but it offers HTTP/2, as gRPC clients require.
     pub(super) http2_config: Arc<ServerConfig>,
     authorities: Option<Authorities>,
+    pub(super) fingerprints: Vec<String>,
 }
 
 impl ClientTrust {
     pub(super) fn load(bundle: &str, node: Secret<NodeCredentials>) -> Result<Self, FileError> {
-        Ok(Self::new(Some(Authorities::new(bundle).map_err(|error| FileError::new(0, error))?), node))
+        let trust =
+            Self::new(Some(Authorities::new(bundle).map_err(|error| FileError::new(0, error))?), node);
+        let fingerprints = pki::inspect(bundle).into_iter().flatten().map(|ca| ca.fingerprint).collect();
+        Ok(Self { fingerprints, ..trust })
     }
 
     /// Without `authorities`, clients are not asked for a certificate.
@@ -99,7 +103,7 @@ impl ClientTrust {
         let config = server_config(rustls::ALL_VERSIONS, verifier, Arc::new(CurrentCertificate(node)));
         let mut http2_config = ServerConfig::clone(&config);
         http2_config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
-        Self { config, http2_config: Arc::new(http2_config), authorities }
+        Self { config, http2_config: Arc::new(http2_config), authorities, fingerprints: Vec::new() }
     }
 
     pub(super) fn verify(&self, chain: &[CertificateDer<'_>], at: Timestamp) -> Result<(), PkiError> {

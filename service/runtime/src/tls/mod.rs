@@ -181,6 +181,11 @@ impl Tls {
         self.0.node.current().bundle.clone()
     }
 
+    /// Returns the SHA-256 of each CA that the node trusts for its clients.
+    pub fn client_ca_fingerprints(&self) -> Vec<String> {
+        self.0.clients.current().fingerprints.clone()
+    }
+
     /// Returns the expiry of the trusted CA that the node's certificate leads to.
     pub fn issuer_expiry(&self) -> Timestamp {
         self.0.node.current().issuer_expiry
