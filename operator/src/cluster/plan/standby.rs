@@ -127,7 +127,9 @@ fn promote(situation: &Situation<'_>) -> Option<ProposedAction> {
     Some(match next_step(situation)? {
         Ok(step) => ProposedAction::step(Activity::Recovering, Step::Recover(step)),
         Err((guard, reason)) => replace_outdated(situation).unwrap_or_else(|| {
-            ProposedAction::hold(Activity::Recovering, "promote a standby", guard, reason)
+            // A refused switch is over until a user acts.
+            let activity = if guard == Guard::SwitchRefused { Activity::Idle } else { Activity::Recovering };
+            ProposedAction::hold(activity, "promote a standby", guard, reason)
         }),
     })
 }

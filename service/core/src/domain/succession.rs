@@ -209,6 +209,15 @@ impl Succession {
         below.and_then(|below| below.parse().ok()).is_some_and(|below| revision < Revision::new(below))
     }
 
+    /// Returns whether this cluster must end because `rival` has replaced `old` by force, which this one has replaced too.
+    /// Of two standbys, the later one stays. A restored copy cannot call its rival, so it always ends, unless it has replaced that too.
+    #[must_use]
+    pub fn yields_to(&self, rival: &str, old: &str, is_earlier: bool) -> bool {
+        let find = |cluster_id: &str| self.predecessors.iter().find(|it| it.cluster_id == cluster_id);
+        let is_restored = |shared: &Predecessor| shared.replacement == Replacement::Restored;
+        find(old).is_some_and(|shared| is_earlier || (is_restored(shared) && find(rival).is_none()))
+    }
+
     /// Returns the successor, if this node is to take over as that.
     #[must_use]
     pub fn planned_for(&self, node: NodeId) -> Option<&Successor> {

@@ -13,6 +13,7 @@ use holdfast_core::domain::{
 };
 use holdfast_core::{NodeId, Revision};
 use holdfast_raft::ClusterLineage;
+use holdfast_runtime::tls::Tls;
 use serde::{Deserialize, Serialize};
 
 use crate::auth::{Authenticated, Identity};
@@ -84,6 +85,7 @@ impl Service {
         view.standby = self.raft.is_standby();
         view.switching = self.following.switching.try_lock().is_err();
         view.access = self.config.access_mode.as_str().to_owned();
+        view.client_cas = self.tls.as_ref().map(Tls::client_ca_fingerprints).unwrap_or_default();
         view.etcd_namespace = self.config.etcd.as_ref().map(|etcd| etcd.namespace.to_string());
         view.zookeeper_namespace =
             self.config.zookeeper.as_ref().map(|zookeeper| zookeeper.namespace.to_string());
@@ -109,8 +111,9 @@ impl Service {
     ) -> Revised<ReplacedView> {
         let mut view = ReplacedView::default();
         let succession = Arc::clone(&self.lineage().succession);
-        let is_outranked = succession.predecessors.iter().any(|old| old.cluster_id == notice.cluster_id)
-            && Some(self.revision().as_u64()) < notice.outranked_below;
+        let is_outranked = notice.outranked_below.map(Revision::new).is_some_and(|below| {
+            succession.yields_to(&notice.successor.cluster_id, &notice.cluster_id, self.revision() < below)
+        });
         let is_named = |own: &String| !self.raft.is_standby() && (*own == notice.cluster_id || is_outranked);
         let Some(own) = self.cluster_id().filter(is_named) else { return self.revised(view) };
 

@@ -100,7 +100,6 @@ impl Fence<'_> {
     /// Sends notices to one endpoint. It ends only once it has retired a cluster that is too old to record its successor.
     async fn notify(&self, endpoint: String) {
         let mut notice = ReplacedNotice::new(self.old.cluster_id.clone(), self.successor());
-        notice.outranked_below = self.old.outranked_below.map(Revision::as_u64);
         notice.secret.clone_from(&self.old.contact.secret);
         // Nothing can be reached at an invalid address.
         while let Ok(client) = self.anonymous().endpoints([&endpoint]).deadline(CALL_TIMEOUT).build() {
@@ -108,6 +107,9 @@ impl Fence<'_> {
                 if self.is_own_address(&endpoint) {
                     break None;
                 }
+                // An administrator who retires this cluster has chosen its rival.
+                let rank = self.old.outranked_below.filter(|_| !self.service.operating_view().retired);
+                notice.outranked_below = rank.map(Revision::as_u64);
                 match client.notify_replaced(&notice).await {
                     Ok(Answer { value, .. }) if value.needs_handover.is_some() => break value.needs_handover,
                     // It may have had no leader.

@@ -100,6 +100,24 @@ async fn a_forced_successor_needs_no_flag_and_no_token_of_the_old_primary() -> R
 }
 
 #[tokio::test]
+async fn a_forced_successor_retires_a_cluster_that_was_recovered_without_knowing_of_it() -> Result<()> {
+    let mut regions = Regions::start().await?;
+    let old = cluster_id(&regions.primary.admin()?).await?;
+    regions.primary.node_mut(0).kill()?;
+    regions.administer_standby(&switchover(&regions.standby.endpoints(), &["--force"])).await?;
+    regions.standby.node_mut(0).kill()?;
+    let dir = regions.primary.nodes()[0].data_dir().display().to_string();
+    run(&Shell::without_endpoint()?, &["recover", "--data-dir", &dir, "--cluster-id", &old, "--force"])
+        .await?;
+    regions.primary.node_mut(0).start()?;
+    put(&regions.primary.admin()?, "key", "recovered").await?;
+
+    regions.standby.node_mut(0).start()?;
+    wait_ended(&regions.primary, 0).await?;
+    put(&regions.standby.admin()?, "key", "new").await.map(drop)
+}
+
+#[tokio::test]
 async fn a_copy_that_was_promoted_by_force_needs_none_either() -> Result<()> {
     let mut regions = Regions::start().await?;
     regions.primary.node_mut(0).kill()?;
@@ -221,6 +239,16 @@ async fn a_switch_takes_an_admin_token_from_its_request_and_replaces_only_the_na
     request.cluster_id = Some("another".to_owned());
     ensure!(refusal(&request).await.is_some_and(|why| why.contains("no standby of cluster another")));
     request.cluster_id = Some(cluster_id(&regions.primary.admin()?).await?);
+    ensure!(refusal(&request).await.is_some_and(|why| why.contains("--client-ca-file")));
+    let own = regions.standby.security();
+    own.replace_file(&own.client_ca_file(), regions.primary.security().client_ca().pem())?;
+    request.dry_run = true;
+    poll("the client CA to be loaded", TIMEOUT, async || match refusal(&request).await {
+        Some(why) => Polled::NotYet(why),
+        None => Polled::Ready(()),
+    })
+    .await?;
+    request.dry_run = false;
     for _ in 0..2 {
         ensure!(standby.switch_over(&request).await?.value.predecessor.kept_sessions);
     }
