@@ -35,9 +35,10 @@ pub(crate) async fn switch_outlook(
 ) -> Result<SwitchOutlook, String> {
     let problems = &mut Vec::new();
     let accesses = observe::accesses(context, &ClusterKey::of_cluster(cluster), problems).await;
-    let copy = copy_client(context, cluster).await?;
+    let standbys = own_client(context, cluster).await?;
+    let copy = standbys.with_stale_reads();
     let planned = Box::pin(PlannedPolicy::new(context, cluster, &copy, &accesses, None, problems)).await?;
-    let access = Box::pin(copy.cluster_status()).await.map_err(|error| error.to_string())?.value.access;
+    let access = Box::pin(standbys.cluster_status()).await.map_err(|error| error.to_string())?.value.access;
     let fingerprint = access.map(|access| access.certificate_fingerprint).unwrap_or_default();
     Ok(SwitchOutlook {
         withdrawn: Comparison::new(&planned.plan, &planned.current).withdrawn(),
@@ -58,7 +59,7 @@ pub(super) async fn write_policy(
     let mut planned = match Box::pin(write_to_primary(context, cluster, region, accesses, problems)).await {
         Ok(written) => written,
         Err(cause) => {
-            let copy = copy_client(context, cluster).await?;
+            let copy = own_client(context, cluster).await?.with_stale_reads();
             let planned =
                 Box::pin(PlannedPolicy::new(context, cluster, &copy, accesses, None, problems)).await?;
             let changes = Comparison::new(&planned.plan, &planned.current).own_changes(region);
@@ -88,10 +89,10 @@ pub(super) async fn write_policy(
     Ok(WrittenPolicy { rejections: vec![None; planned.plan.groups.len()], planned, pending })
 }
 
-/// Returns a client that reads the policy that the standbys have.
-async fn copy_client(context: &ControllerContext, cluster: &HoldfastCluster) -> Result<Client, String> {
+/// Returns a client of the standbys.
+async fn own_client(context: &ControllerContext, cluster: &HoldfastCluster) -> Result<Client, String> {
     let client = service_client(&context.kube, cluster).await.map_err(|error| error.to_string())?;
-    Ok(client.with_deadline(CALL_DEADLINE).with_stale_reads())
+    Ok(client.with_deadline(CALL_DEADLINE))
 }
 
 /// Plans against the primary's policy, and writes this region's changes. The result has the records that were written.

@@ -116,6 +116,15 @@ impl Region {
         self.cluster.until("to be ready for a switch", is_ready).await
     }
 
+    async fn await_failure_of(&self, check: &str) -> Result<()> {
+        let failure = format!("check `{check}` failed");
+        let has_failed = |it: &HoldfastCluster| {
+            let mut conditions = it.status.iter().flat_map(|status| &status.conditions);
+            conditions.any(|it| it.type_ == "SwitchReady" && it.message.contains(&failure))
+        };
+        self.cluster.until(&format!("to fail the check {check}"), has_failed).await
+    }
+
     /// Puts the present `spec.standby` into Git.
     async fn commit(&self) -> Result<()> {
         let standby = json!(self.cluster.read().await?.spec.standby);
@@ -167,8 +176,9 @@ async fn follow(eu: &Region, us: &Region) -> Result<()> {
     ensure!(script.contains(guide), "the guide has changed");
     let script = script.replace(guide, &fields).replace("https://prod.eu.example.org:7700", &eu.url);
     eu.shell.run(&script.replace("https://prod.us.example.org:7700", &us.url)).await?;
-    tokio::try_join!(eu.commit(), us.commit(), eu.cluster.settled(), us.await_switch_ready())?;
+    tokio::try_join!(eu.commit(), us.commit(), eu.cluster.settled(), us.await_failure_of("access"))?;
     tokio::try_join!(eu.trust_clients_of(us), us.trust_clients_of(eu))?;
+    us.await_switch_ready().await?;
     let status = us.cluster.read().await?.status.context("it has no status")?;
     ensure!(status.cluster_id.is_none() && status.standby.is_some_and(|it| it.complete_as_of.is_some()));
     Ok(())
@@ -408,11 +418,12 @@ async fn by_force(suite: &Suite, old: &Region, new: &Region) -> Result<()> {
     old.git.spec.borrow_mut()["standby"] = standby;
     old.git.apply().await?;
 
-    let is_untrusted = |it: &HoldfastCluster| {
-        let mut conditions = it.status.iter().flat_map(|status| &status.conditions);
-        conditions.any(|it| it.type_ == "SwitchReady" && it.message.contains("check `trust` failed"))
-    };
-    old.cluster.until("to find that the other region lacks its new CA", is_untrusted).await?;
+    // The new resource has new CAs, for its members and for its clients.
+    old.await_failure_of("access").await?;
+    let clients =
+        kube.kubectl(&["get", "configmap", "prod-clients.ca", r"--output=jsonpath={.data.ca\.crt}"]).await?;
+    new.cluster.kube.patch("configmap/other-clients", &json!({ "data": { "ca.crt": clients } })).await?;
+    old.await_failure_of("trust").await?;
     let ca = kube.kubectl(&["get", "secret", "prod-tls", r"--output=jsonpath={.data.ca\.crt}"]).await?;
     new.cluster.kube.patch("secret/other-region", &json!({ "data": { "ca.crt": ca } })).await?;
     old.await_switch_ready().await
