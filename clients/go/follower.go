@@ -14,11 +14,7 @@ import (
 	"time"
 )
 
-const (
-	reportPeriod = 10 * time.Second
-	// leaveTime is for a last report during a rollout, where its loss counts as a death. It outlasts an election.
-	leaveTime = 5 * time.Second
-)
+const reportPeriod = 10 * time.Second
 
 var errNotWithdrawn = errors.New("the rejected release is the current one")
 
@@ -208,11 +204,7 @@ func (f *follower) check(ctx context.Context, r report) report {
 }
 
 func (f *follower) leave() {
-	timeout := time.Second
-	if f.probation.Load() != nil {
-		timeout = leaveTime
-	}
-	ctx, cancel := context.WithTimeout(context.Background(), timeout)
+	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
 	// After an error, the cluster forgets the consumer later.
 	_, _ = f.send(ctx, f.update(false, func(r *report) { r.Leaving = !r.Failed }), 0)

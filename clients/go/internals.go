@@ -41,18 +41,3 @@ func (t *transport) descendsFrom(ctx context.Context, done <-chan struct{}) bool
 	}
 	return false
 }
-
-// isPanicking reports whether a panic runs the caller as a deferred function. Unlike recover, it does not stop the panic.
-func isPanicking() bool {
-	callers := make([]uintptr, 32)
-	frames := runtime.CallersFrames(callers[:runtime.Callers(1, callers)])
-	for {
-		frame, more := frames.Next()
-		if frame.Function == "runtime.gopanic" {
-			return true
-		}
-		if !more {
-			return false
-		}
-	}
-}

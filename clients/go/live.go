@@ -29,7 +29,8 @@ type LiveOptions struct {
 	// Health judges the running program once a second while a rollout tests its release. It has 5 s, and each failure starts the
 	// pause again.
 	Health func(context.Context) error
-	// HealthFailures is the number of failed checks, after the first that passed, that withdraw the release. The default is 5.
+	// HealthFailures is the number of failed checks, after the first that passed, after which this consumer has failed.
+	// The default is 5.
 	HealthFailures int
 	// CacheFile keeps the last good config, which is used if the cluster does not respond within 2 s.
 	CacheFile string
@@ -39,7 +40,7 @@ type LiveOptions struct {
 	Labels map[string]string
 	// AllowEmpty accepts a prefix without keys.
 	AllowEmpty bool
-	// Once keeps the first config, as a short job should. No rollout waits for it, and its end is no death.
+	// Once keeps the first config, as a short job should. No rollout waits for it.
 	Once bool
 
 	_ struct{}
@@ -102,14 +103,9 @@ func (c *Client) Live(ctx context.Context, prefixes []string, options LiveOption
 // Current returns the config in effect, without a request. Read values that belong together from one snapshot.
 func (l *LiveConfig) Current() *Snapshot { return l.current.Load() }
 
-// Close stops following. The last config can still be read. Call it, or [Client.Close], also after SIGTERM: during a rollout, an
-// exit without it counts as a death.
-func (l *LiveConfig) Close() {
-	if isPanicking() && !l.options.Once && l.follower.probation.Load() != nil {
-		l.follower.note(errPanicked, true)
-	}
-	l.close()
-}
+// Close stops following. The last config can still be read. Without it, or [Client.Close], the cluster notices the
+// end of the program after 20 s.
+func (l *LiveConfig) Close() { l.close() }
 
 // start applies the first config, and stops following unless that succeeds.
 func (l *LiveConfig) start(ctx context.Context) (err error) {

@@ -141,15 +141,6 @@ func TestAPanicInTheFirstCallbackStopsFollowing(t *testing.T) {
 	client.Live(ctx, []string{"a/"}, LiveOptions{OnChange: func(*Snapshot) error { panic("crash") }})
 }
 
-func TestADeferredCloseKnowsOfAPanic(t *testing.T) {
-	wantText(t, isPanicking(), "false")
-	defer func() {
-		wantText(t, isPanicking(), "true")
-		wantText(t, recover(), "crash")
-	}()
-	panic("crash")
-}
-
 func TestABacklogOfEditsIsMergedInFewSteps(t *testing.T) {
 	items := make([]string, 5000)
 	for n := range items {

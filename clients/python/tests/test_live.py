@@ -103,33 +103,25 @@ def test_a_release_that_makes_the_program_unhealthy_is_withdrawn_and_never_saved
     assert copies == [copies[0]] * 3
 
 
-@pytest.mark.parametrize(
-    ("name", "end", "code", "has_left"),
-    [
-        ("exit", "pass", 0, True),
-        ("term", "import signal, sys; signal.signal(15, lambda *_: sys.exit()); os.kill(os.getpid(), 15)", 0, True),
-        ("crash", "1 / 0", 1, False),
-        ("failure", "import sys; sys.exit(3)", 3, False),
-        ("fork", "import multiprocessing as m; m.context.ForkProcess(None, config.get, args='a').start()", 0, True),
-    ],
-)
-def test_only_a_program_that_stops_in_order_says_so(client, http, node, name, end, code, has_left):
-    roll_out(client, http, f"{name}/", "good")
-    program = f"import holdfast, os; config = holdfast.Client({node!r}).config({name!r}, released=True); {end}"
-    assert subprocess.run([sys.executable, "-c", program], check=False, timeout=TIMEOUT).returncode == code
-    assert (status(http, f"{name}/")["consumers"] == []) == has_left
+def test_a_config_leaves_the_exit_of_the_program_alone(client, http, node):
+    roll_out(client, http, "plain/", "good")
+    program = (
+        f"import holdfast, sys; exit = sys.exit; config = holdfast.Client({node!r}).config('plain', released=True);"
+        "sys.exit(3 if sys.exit is exit else 4)"
+    )
+    assert subprocess.run([sys.executable, "-c", program], check=False, timeout=TIMEOUT).returncode == 3
 
 
 @pytest.mark.parametrize("closed", ["config", "client"])
-def test_a_close_during_an_exception_withdraws_the_release(client, http, connect, node, closed):
+def test_a_close_during_an_exception_only_vacates_the_place(client, http, connect, node, closed):
     roll_out(client, http, f"{closed}/", "good")
     own = connect(node)
     config = own.config(closed, released=True)
-    roll_out(client, http, f"{closed}/", "fatal")
-    eventually(lambda: config["mode"] == "fatal")
+    roll_out(client, http, f"{closed}/", "new")
+    eventually(lambda: config["mode"] == "new")
     with pytest.raises(KeyError), {"config": config, "client": own}[closed]:
         config["missing"]
-    eventually(lambda: "KeyError" in status(http, f"{closed}/").get("withdrawn_because", ""))
+    eventually(lambda: "vacant" in status(http, f"{closed}/")["rollout"]["waiting_for"])
 
 
 def test_an_exit_in_the_callback_rejects_the_release(client, http):

@@ -126,18 +126,15 @@ describe("releases", { concurrency: true }, () => {
   });
 
   for (const [name, ending, isWithdrawn] of [
-    ["running-out-of-work", "", false],
     ["the-end-of-a-scope", "await client[Symbol.asyncDispose]();", false],
     ["closing", "await client.close(); process.exit();", false],
     ["closing-in-a-callback", "await config.close(null); process.exit();", false],
     ["closing-in-a-signal-handler", 'await config.close("SIGTERM"); process.exit();', false],
     ["closing-with-an-error", "await client.close({ error: new Error() });", true],
-    ["closing-after-an-exit-code", "process.exitCode = 1; await client.close(); process.exit();", true],
-    ["a-crash-handler", 'process.on("uncaughtException", () => client.close()); throw new Error();', true],
-    ["an-exit-code", "process.exitCode = 3;", true],
-    ["an-exception-in-a-scope", "await client[Symbol.asyncDispose](); throw new Error();", true],
+    ["closing-after-an-exit-code", "process.exitCode = 1; await client.close(); process.exit();", false],
+    ["an-exception-in-a-scope", "await client[Symbol.asyncDispose](); throw new Error();", false],
   ]) {
-    test(`an exit by ${name} is ${isWithdrawn ? "a crash" : "graceful"}`, async () => {
+    test(`an exit by ${name} ${isWithdrawn ? "rejects the release" : "only vacates a place"}`, async () => {
       const prefix = `${name}/`;
       await rollOut(prefix, "green");
       const source = `

@@ -11,7 +11,6 @@ from ._caller import Caller
 from ._claim import set_fields
 from ._compat import Self, Unpack
 from ._errors import InvalidRequestError, ProblemError, decoding
-from ._exit import crash
 from ._follower import ConfigOptions
 from ._handles import Handle, LockHandle, LockOptions, SessionHandle, claim
 from ._holder import TTL_DEFAULT, Holder, SessionHolder, close
@@ -137,7 +136,6 @@ class AsyncClient:
         """
         pool = self._transport.pool
         self._transport.is_closing = True
-        self._transport.crash = self._transport.crash or crash()
         if not pool.closer:
             pool.keeps_sessions = keep_sessions
             pool.closer = asyncio.create_task(close(self._transport))

@@ -25,8 +25,6 @@ from ._wire import Call, integer, query
 _REPORT_PERIOD = 10
 _PAUSE = 1.0
 """The pause after an error, and the time that a last report may take."""
-_LEAVE_TIME = 5.0
-"""The time for a last report during a rollout, where its loss counts as a death. It outlasts an election."""
 _HEALTH_PERIOD = 1
 _HEALTH_FAILURES_DEFAULT = 5
 _CACHE_DELAY = 2.0
@@ -45,7 +43,7 @@ class ConfigOptions(TypedDict, total=False):
     It fails by an exception, by a false result other than None, or after 5 s. Each failure starts the pause again.
     """
     health_failures: int
-    """The failed health checks, after the first that passed, that withdraw the release. The default is 5."""
+    """The failed health checks, after the first that passed, after which this consumer has failed. The default is 5."""
     cache: str | os.PathLike[str]
     """A file for the last good config, which is used if the cluster does not respond within 2 s."""
     name: str
@@ -125,17 +123,14 @@ class Follower:
             applied=config.revision, keys=sum(map(config._counts.__getitem__, config.prefixes)), failed=failed
         )
 
-    async def close(self, crash: BaseException | None = None) -> None:
+    async def close(self) -> None:
         self._is_closed = True
         self._arrived.set()
         if self._transport.pool.on_close.pop(self, None):
             await cancel(*self._tasks)
-            crash = crash or self._transport.crash
-            if crash and self._probation and not self._report["once"]:
-                self._note(f"ended with {crash!r}", is_failure=True)
             self._update(leaving=not self._report["failed"])
             with suppress(HoldfastError):
-                await self._confirm(await self._send(self._report, deadline=_LEAVE_TIME if self._probation else _PAUSE))
+                await self._confirm(await self._send(self._report, deadline=_PAUSE))
 
     async def _confirm(self, assigned: Any) -> bool:
         """Saves the assigned release if it is applied and no longer provisional. Returns whether it is provisional."""
@@ -214,8 +209,6 @@ class Follower:
 
     async def _send(self, report: dict[str, Any], wait: int = 0, deadline: float | None = None) -> Any:
         call = Call("POST", self._transport.path("consumers"), body=report, wait=wait, deadline=deadline)
-        if report.get("leaving"):
-            call.hedge = _PAUSE  # It has no time to wait for a frozen node.
         reply = await self._transport.send(call)
         with decoding():
             return reply.json()

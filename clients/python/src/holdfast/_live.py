@@ -11,7 +11,6 @@ from typing import TYPE_CHECKING, TypeVar, overload
 
 from ._compat import Self, run_callback
 from ._errors import ClosedError, ConfigError, HoldfastError, InvalidRequestError
-from ._exit import ON_EXIT, crash, watch_exit, watch_forked_exit
 from ._follower import ConfigOptions, Follower
 from ._snapshot import ConfigSnapshot
 from ._transport import Transport, log
@@ -88,7 +87,7 @@ class AsyncLiveConfig(_Live):
 
     async def close(self) -> None:
         """Stops following. The last config can still be read."""
-        await self._follower.close(crash())
+        await self._follower.close()
 
 
 class LiveConfig(_Live):
@@ -106,9 +105,6 @@ class LiveConfig(_Live):
         except BaseException:
             self.close()
             raise
-        if self._follower.is_released:
-            ON_EXIT[self] = self.close
-            watch_exit()
         threading.Thread(target=self._follow, name="holdfast-config", daemon=True).start()
         return self
 
@@ -119,7 +115,6 @@ class LiveConfig(_Live):
             follower = self._new_follower()
             if self._followers.setdefault(os.getpid(), follower) is follower:
                 self._follower = follower
-                watch_forked_exit()
                 with suppress(HoldfastError):
                     self._apply_first(self._current)
                 threading.Thread(target=self._follow, name="holdfast-config", daemon=True).start()
@@ -149,7 +144,6 @@ class LiveConfig(_Live):
                 except (SystemExit, asyncio.CancelledError) as error:  # They would end only this thread.
                     self._run(partial(self._follower.settle, config, ConfigError(f"on_change raised {error!r}")))
             except ClosedError:
-                ON_EXIT.pop(self, None)
                 return
             except HoldfastError as error:
                 log.warning("keeping the current config: %s", error)
@@ -157,10 +151,9 @@ class LiveConfig(_Live):
     def close(self) -> None:
         """Stops following. The last config can still be read."""
         self._is_closed = True
-        ON_EXIT.pop(self, None)
         if follower := self._followers.get(os.getpid()):
             with suppress(ClosedError):
-                self._clean_up(partial(follower.close, crash()))
+                self._clean_up(follower.close)
 
     def __enter__(self) -> Self:
         return self

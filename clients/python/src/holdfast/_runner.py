@@ -13,7 +13,6 @@ from typing import Generic, TypeVar
 from . import _threads
 from ._async import AsyncClient
 from ._errors import ClosedError, InvalidRequestError
-from ._exit import crash
 from ._loop import Loop, is_client_thread
 
 T = TypeVar("T")
@@ -122,7 +121,6 @@ class Runner:
         call.result()
 
     def close(self, *, keep_sessions: bool) -> None:
-        self._client._transport.crash = crash()
         try:
             with suppress(ClosedError):
                 self.clean_up(partial(self._client.close, keep_sessions=keep_sessions))

@@ -41,8 +41,6 @@ def backoff(rounds: int) -> float:
 class Transport:
     def __init__(self, settings: Settings) -> None:
         self.settings = settings
-        self.crash: BaseException | None = None
-        """The error during which the client was closed."""
         self.is_closing = False
         self.replaced = ReplacedClusters()
         self._pools: dict[asyncio.AbstractEventLoop, Pool] = {}

@@ -17,7 +17,7 @@ export interface LiveOptions extends CallOptions {
   onChange?: ((next: Snapshot) => unknown) | undefined;
   /** Judges the running program once a second during a rollout. It fails if it throws, takes 5 s, or returns `false` or a response that is not `ok`. */
   health?: ((signal: AbortSignal) => unknown) | undefined;
-  /** The number of failed checks that withdraws a release. Default: 5. */
+  /** The number of failed checks after which this consumer has failed. Default: 5. */
   healthFailures?: number | undefined;
   /** Keeps the last good config, to start from if the cluster does not respond within 2 s or has no usable one. */
   cacheFile?: string | undefined;
@@ -35,6 +35,6 @@ export interface LiveConfig extends AsyncDisposable {
   readonly current: Snapshot;
   /** The same as `current.text(name)`. */
   text(name: string): string | undefined;
-  /** Stops following, and reports a graceful shutdown. With an error, it withdraws a release that is being rolled out. */
+  /** Stops following, and reports that. With an error, it withdraws a release that is being rolled out. */
   close(error?: unknown): Promise<void>;
 }

@@ -1,21 +1,18 @@
 /** Opens and closes a live config. */
 
+import { constants } from "node:os";
+
 import type { LiveConfig, LiveOptions, Snapshot } from "../api/live.js";
 import { checkArgument, checkOptions, prefixList } from "../arguments.js";
-import { at, BACKGROUND, type Cancel, now } from "../clock.js";
+import { at, now } from "../clock.js";
 import { ClosedError, describe, fromCancellation } from "../errors.js";
 import type { Transport } from "../http/transport.js";
 import { onAbort, type Signals, throwIfAborted } from "../signals.js";
-import { failureOf, watchExit } from "./exit.js";
 import { KeyFollower } from "./keys.js";
 import { ReleaseFollower } from "./releases.js";
 import { LiveState } from "./state.js";
 
-const LAST_REPORT_MS = 5_000;
-/** The same for a cluster that has never responded. */
-const UNANSWERED_REPORT_MS = 1_000;
-/** A process that outlives the end of an `await using` scope by this long has not died of an exception in it. */
-const SURVIVAL_MS = 5_000;
+const LAST_REPORT_MS = 1_000;
 
 /** The configs of a client that have not sent their last report. */
 export type OpenConfigs = Set<OpenConfig>;
@@ -51,21 +48,13 @@ export async function openLiveConfig(
 
 export class OpenConfig implements LiveConfig {
   readonly #state: LiveState;
-  readonly #cancels: Cancel[];
+  readonly #configs: OpenConfigs;
   #closed: Promise<void> | undefined;
-  /** An exception counts only against the release that the program had at the time. */
-  #uncaught: { error: unknown; received: number | undefined } | undefined;
 
   constructor(state: LiveState, configs: OpenConfigs) {
     this.#state = state;
+    this.#configs = configs;
     configs.add(this);
-    this.#cancels = [
-      () => void configs.delete(this),
-      watchExit({
-        onIdle: () => void this.close(),
-        onUncaught: (error) => (this.#uncaught = { error, received: state.consumer.state.received }),
-      }),
-    ];
   }
 
   get current(): Snapshot {
@@ -88,7 +77,6 @@ export class OpenConfig implements LiveConfig {
     try {
       await state.started;
     } catch (error) {
-      // It may have received a release, which its silence would withdraw.
       await this.close();
       throw error;
     } finally {
@@ -104,28 +92,25 @@ export class OpenConfig implements LiveConfig {
     return this.#closed;
   }
 
-  /** A scope ends in the same way with and without an exception, and a crash must not count as a graceful shutdown. */
   [Symbol.asyncDispose](): Promise<void> {
-    this.#state.stop(new ClosedError("the config is closed"));
-    this.#cancels.push(at(now() + SURVIVAL_MS, () => void this.close(), BACKGROUND));
-    return Promise.resolve();
+    return this.close();
   }
 
   async #close(error: unknown): Promise<void> {
     const { consumer, options } = this.#state;
     const { received } = consumer.state;
     this.#state.stop(new ClosedError("the config is closed"));
-    this.#cancels.forEach((cancel) => cancel());
-    const failure = failureOf(error) ?? (this.#uncaught?.received === received ? this.#uncaught?.error : undefined);
+    this.#configs.delete(this);
+    // Callbacks pass `null`, and signal handlers a name, for no error.
+    const isOrderly =
+      error === undefined || error === null || (typeof error === "string" && error in constants.signals);
     // No step waits for a consumer that reads once, and it stays in the status until it is forgotten.
     if (!options.once) {
-      consumer.update(failure === undefined ? { leaving: true } : { failed: true, error: describe(failure) });
+      consumer.update(isOrderly ? { leaving: true } : { applied: 0, failed: true, error: describe(error) });
     }
     // The leader counts a release as received before it responds, so it may wait for a consumer that has none.
     if (received !== undefined || (options.released && !options.once)) {
-      const timeoutMs = received === undefined ? UNANSWERED_REPORT_MS : LAST_REPORT_MS;
-      // Without a quorum the report is lost, and the consumer counts as dead.
-      await consumer.report({ deadline: now() + timeoutMs }).catch(() => undefined);
+      await consumer.report({ deadline: now() + LAST_REPORT_MS }).catch(() => undefined);
     }
   }
 }

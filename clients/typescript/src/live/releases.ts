@@ -173,10 +173,12 @@ export class ReleaseFollower {
       if (failure === undefined) {
         consumer.update({ applied: delivery.snapshot.revision });
       } else {
-        consumer.update({ applied: 0, error: failure.error, failed: failure.isFatal });
+        // A failure without `applied` would be a rejection.
+        const applied = failure.isFatal ? delivery.snapshot.revision : 0;
+        consumer.update({ applied, error: failure.error, failed: failure.isFatal });
       }
       if (failure?.isFatal) {
-        transport.settings.warn(`withdrawing the release ${String(delivery.snapshot.release)}: ${failure.error}`);
+        transport.settings.warn(`failed with the release ${String(delivery.snapshot.release)}: ${failure.error}`);
         return;
       }
     }
