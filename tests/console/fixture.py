@@ -104,6 +104,7 @@ class BrowserTest(unittest.TestCase):
         self.page.on("pageerror", lambda error: self.check(False, error))
         self.page.on("console", lambda message: self.check("Content Security Policy" not in message.text, message.text))
         self.page.on("dialog", self.on_dialog)
+        self.expected_question = None
 
     def tearDown(self):
         self.page.close()
@@ -114,7 +115,8 @@ class BrowserTest(unittest.TestCase):
             self.problems.append(problem)
 
     def on_dialog(self, dialog):
-        self.check(dialog.type == "beforeunload", dialog.message)
+        is_expected = self.expected_question is not None and self.expected_question in dialog.message
+        self.check(dialog.type == "beforeunload" or is_expected, dialog.message)
         dialog.accept()
 
     def open(self, path, origin=None, base="/console/"):

@@ -9,9 +9,9 @@ const { Provider } = require("oidc-provider");
 const { cert, key, secret, callbacks } = JSON.parse(process.env.PROVIDER_SETUP);
 const PEOPLE = { u1: { name: "Publisher <b>One</b>", groups: ["publishers"] }, u2: { name: "Editor Two", groups: ["editors"] } };
 
-// Only the userinfo endpoint has the name of u1.
+// Only the userinfo endpoint has the name and the groups of u1.
 function claims(sub, use) {
-  return sub === "u1" && use === "id_token" ? { sub, groups: PEOPLE.u1.groups } : { sub, ...PEOPLE[sub] };
+  return sub === "u1" && use === "id_token" ? { sub } : { sub, ...PEOPLE[sub] };
 }
 
 const configuration = {

@@ -83,10 +83,10 @@ class Publishing(BrowserTest):
         self.shows("tbody th", "unreleased")
         self.assert_accessible()
         self.follow("Review")
-        expect(self.page.locator("ins")).to_have_text(["1h", "blue"])
+        expect(self.page.locator("#document ins")).to_have_text(["color: blue", "timeout: 1h"])
         self.assert_accessible("light")
         self.press("Discard base/timeout")
-        expect(self.page.locator("del")).to_have_text(["green"])
+        expect(self.page.locator("#document del")).to_have_text(["color: green"])
         self.assertEqual(ENFORCED.call("GET", "config/base/timeout"), b"5s")
         self.follow("Merged view")
         expect(self.page.locator("#merged td")).to_have_text(["blue", "shop/", "base/", "5s", "base/", ""])
@@ -99,7 +99,7 @@ class Publishing(BrowserTest):
         self.shows("#history li:nth-child(2)", PUBLISHER)
         self.consumers_have("blue", "blue")
         self.follow("Roll back")
-        expect(self.page.locator("ins")).to_have_text(["green"])
+        expect(self.page.locator("#document ins")).to_have_text(["color: green"])
         self.assert_accessible()
         self.press("Roll back to v1")
         self.shows("#history li:first-child", "restored")
@@ -120,6 +120,7 @@ class Publishing(BrowserTest):
         self.shows("#consumers h2", "1 of 2 run")
         self.consumers_have("red", "green")
         self.assert_accessible("dark")
+        self.expected_question = "to all consumers now?"
         self.press("Promote to all now")
         self.shows("#history li:first-child", "promoted")
         self.shows("#releases li:nth-child(2)", "withdrawn")
@@ -157,6 +158,60 @@ class Publishing(BrowserTest):
             self.open(page)
             self.shows("#failure", reason)
         self.assertEqual(self.open("").status, 401)
+
+    def import_file(self, prefix):
+        """Imports and releases a file of 200 lines."""
+        service = "service{:02}:\n  host: old.internal\n  password: hunter2\n  port: 80\n  zones: [a, b]\n"
+        text = "".join(service.format(n) for n in range(40))
+        variables = os.environ | {"HOLDFAST_CA_FILE": SETUP["enforced"]["ca"], "HOLDFAST_TOKEN": ENFORCED.admin}
+        for words in (
+            ["import", "--prefix", prefix, "--format", "yaml"],
+            ["secret", "add", f"{prefix}service07/password"],
+            ["release", "create", prefix],
+            ["release", "rollout", prefix],
+        ):
+            command = [SETUP["binary"], "config", *words, "--endpoint", ENFORCED.url]
+            subprocess.run(command, input=text, text=True, env=variables, check=True, capture_output=True)
+
+    def replace(self, old, new):
+        editor = self.page.get_by_label("Keys")
+        self.assertIn(old, editor.input_value())
+        editor.fill(editor.input_value().replace(old, new))
+        self.press("Review changes")
+
+    def test_5_one_word_of_a_long_file_is_one_changed_line_up_to_its_release(self):
+        self.import_file("long/")
+        self.log_in("corp", "u1", "config?prefix=long/")
+        self.follow("Edit as a document")
+        shown = self.page.get_by_label("Keys").input_value()
+        self.assertEqual((len(shown.splitlines()), shown.count("hunter2")), (200, 39))
+        self.replace("service23:\n  host: old", "service23:\n  host: new")
+        self.shows("#review h2", "1 key changes")
+        expect(self.page.locator("#changes ins")).to_have_text(["  host: new.internal"])
+        self.assert_accessible("light")
+        self.press("Save")
+        self.follow("Review")
+        expect(self.page.locator("#document ins")).to_have_text(["  host: new.internal"])
+        expect(self.page.locator("#document del")).to_have_text(["  host: old.internal"])
+        self.assert_accessible("dark")
+        self.press("Create release")
+        self.press("Roll out")
+        self.shows("#history li:first-child", "completed")
+        self.assertEqual(ENFORCED.json("GET", "rollout?prefix=long/")["current"], "v2")
+        self.assertEqual(ENFORCED.call("GET", "config/long/service07/password"), b"hunter2")
+
+    def test_6_a_mistake_or_a_conflict_keeps_the_text_of_a_document(self):
+        self.import_file("busy/")
+        self.log_in("corp", "u1", "document?prefix=busy/")
+        self.replace("service01:", "service00:")
+        self.shows("#mistake", "line 6")
+        self.replace("service00:\n  host: old.internal\n  password: hunter2\n  port: 80\n  zones: [a, b]\nservice00", "service01")
+        self.shows("#review h2", "4 keys change")
+        ENFORCED.put("busy/service00/host", b"theirs")
+        self.press("Save")
+        self.shows("#mistake", "busy/service00/host")
+        self.assertNotIn("service00", self.page.get_by_label("Keys").input_value())
+        self.assertEqual(ENFORCED.call("GET", "config/busy/service00/port"), b"80")
 
 
 if __name__ == "__main__":

@@ -9,6 +9,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::config::ConfigItem;
 
+/// The label with which the last report of `holdfast config exec` says that its program has exited with 0.
+pub const LABEL_EXIT_CODE: &str = "holdfast.dev/exit-code";
+
 /// A request for a release of the current keys.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
@@ -82,6 +85,8 @@ pub enum RolloutAction {
     Abort,
     /// Gives a release to all consumers at once, by default the one before the current one.
     Rollback,
+    /// Lets a manual rollout go on after a step that has passed.
+    Continue,
 }
 
 /// A request to start or end a rollout.
@@ -109,6 +114,12 @@ pub struct RolloutRequest {
     /// level 5. The default is three pauses and ten minutes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub deadline_ms: Option<u64>,
+    /// For `start`: share of a step's consumers that may fail or be missing, rounded down. It needs cluster level 6. The default is 10.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tolerance_percent: Option<u64>,
+    /// For `start`: each step that has passed waits for the action `continue`, without a deadline. It needs cluster level 6.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub manual: bool,
 }
 
 /// The start or the end of a rollout, or a rollback.
@@ -152,6 +163,9 @@ pub struct Rollout {
     /// Human-readable description of what it waits for. Absent in a list.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub waiting_for: Option<String>,
+    /// Whether this step has passed, and waits for the action `continue`. Absent in a list.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub awaits_continue: bool,
 }
 
 /// The releases of a prefix, and its consumers.
@@ -254,13 +268,13 @@ pub struct ConsumerReport {
     /// Without `released`: the number of keys under each prefix at that revision, added up.
     #[serde(default)]
     pub keys: u64,
-    /// Whether it could not apply `received`. That aborts a rollout of that release.
+    /// Whether it could not apply `received`, which aborts a rollout of that release. If `applied` equals `received`, its health check keeps failing.
     #[serde(default)]
     pub failed: bool,
     /// Its last error. Each new one starts the pause of a rollout again.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
-    /// Whether it stops in order. One that has the release of a rollout and goes silent instead withdraws it.
+    /// Whether it stops. Without this, the leader notices that after 20 s.
     #[serde(default)]
     pub leaving: bool,
     /// Returns the release from the state of this node, which needs no quorum, and records nothing.

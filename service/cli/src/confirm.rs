@@ -45,11 +45,19 @@ pub fn accept_risk(risk: &str, is_confirmed: bool) -> Result<(), Fatal> {
     if is_interactive() && !is_confirmed { confirm("") } else { Ok(()) }
 }
 
+/// Asks a question, and returns whether the reply is yes.
+pub(crate) async fn agrees(question: String) -> bool {
+    tokio::task::spawn_blocking(move || is_yes(&question)).await.unwrap_or(false)
+}
+
 fn confirm(statement: &str) -> Result<(), Fatal> {
-    let question = format!("{statement} Continue? [y/N] ");
-    let asked = std::io::stderr().write_all(question.trim_start().as_bytes()).ok();
+    if is_yes(format!("{statement} Continue?").trim_start()) { Ok(()) } else { Err(not_confirmed()) }
+}
+
+fn is_yes(question: &str) -> bool {
+    let asked = std::io::stderr().write_all(format!("{question} [y/N] ").as_bytes()).ok();
     let answer = asked.and_then(|()| std::io::stdin().lines().next()?.ok()).unwrap_or_default();
-    if ["y", "yes"].contains(&answer.trim().to_lowercase().as_str()) { Ok(()) } else { Err(not_confirmed()) }
+    ["y", "yes"].contains(&answer.trim().to_lowercase().as_str())
 }
 
 fn not_confirmed() -> Fatal {

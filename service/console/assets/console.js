@@ -125,13 +125,25 @@ function decorate() {
 
 // Forms
 
+/** Selects the line of a mistake, and scrolls to it. */
+function selectLine(area) {
+  if (!area) return;
+  const lines = area.value.split("\n");
+  const at = Math.min(Number(area.dataset.line), lines.length) - 1;
+  const start = lines.slice(0, at).reduce((sum, line) => sum + line.length + 1, 0);
+  area.setSelectionRange(start, start + lines[at].length);
+  area.scrollTop = (area.scrollHeight * at) / lines.length - area.clientHeight / 2;
+  $("#mistake").scrollIntoView({ block: "nearest" });
+}
+
 /** Submits a form without leaving the page, so that a failure loses nothing that was typed. */
 async function submit(event) {
   const form = event.target;
   const alert = $("[role=alert]", form);
   if (form.method !== "post" || !alert) return;
   event.preventDefault();
-  if (form.ariaBusy) return;
+  const question = event.submitter?.dataset.confirm;
+  if (form.ariaBusy || (question && !confirm(question))) return;
   form.ariaBusy = "true";
   alert.textContent = "";
   try {
@@ -144,6 +156,7 @@ async function submit(event) {
     if (error === undefined) {
       $("#screen").replaceWith($("#screen", main));
       $("#screen [autofocus]")?.focus();
+      selectLine($("textarea[data-line]"));
     } else {
       alert.textContent = error;
     }

@@ -122,6 +122,18 @@ impl Context {
         Ok(text.to_owned())
     }
 
+    /// Returns the message of a change. The history has only the caller's subject, which can be a number, so it gets the name too.
+    pub(crate) fn message(&self) -> Result<String> {
+        let text = self.line("message", limits::MESSAGE_BYTES_MAX)?;
+        let signed = self
+            .caller
+            .authenticated()
+            .name
+            .as_ref()
+            .map(|name| format!("{text} (by {name})").trim().to_owned());
+        Ok(signed.filter(|signed| signed.len() <= limits::MESSAGE_BYTES_MAX).unwrap_or(text))
+    }
+
     /// Returns the selected namespace: the one in the URL, else `default` if the caller has a right there, else its first.
     pub(crate) fn namespace(&self) -> Result<NamespaceName> {
         let default = NamespaceName::default_namespace();

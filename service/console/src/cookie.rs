@@ -11,6 +11,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use chacha20poly1305::aead::Aead as _;
 use chacha20poly1305::{KeyInit, XChaCha20Poly1305, XNonce};
 use hmac::{Hmac, Mac};
+use holdfast_node::auth::ProviderSession;
 use holdfast_node::service::Service;
 use holdfast_runtime::keys::{KeyRing, SecretKey};
 use sha2::Sha256;
@@ -33,6 +34,9 @@ pub(crate) struct Cookie {
 /// Has the bearer token.
 pub(crate) const SIGN_IN: Cookie =
     Cookie { name: "__Host-holdfast-console", lifetime: SIGN_IN_TIMEOUT, same_site: "Strict" };
+/// Has the identity that a provider has confirmed. It has its own key, so that no token can pass for one.
+pub(crate) const SESSION: Cookie =
+    Cookie { name: "__Host-holdfast-session", lifetime: SIGN_IN_TIMEOUT, same_site: "Strict" };
 /// Has the secrets of a sign-in at an identity provider. The browser must send it on its way back from there.
 pub(crate) const ATTEMPT: Cookie =
     Cookie { name: "__Host-holdfast-attempt", lifetime: ATTEMPT_TIMEOUT, same_site: "Lax" };
@@ -90,9 +94,22 @@ impl Cookie {
 }
 
 /// Returns the bearer token in a request's cookie, unless the cookie is absent, expired or from another cluster.
-/// A second line has the name of the person, if the token lacks it.
 pub fn token(service: &Service, headers: &HeaderMap) -> Option<Vec<u8>> {
     SIGN_IN.read(service, headers)
+}
+
+/// Returns the sign-in at an identity provider in a request's cookie.
+pub fn session(service: &Service, headers: &HeaderMap) -> Option<ProviderSession> {
+    serde_json::from_slice(&SESSION.read(service, headers)?).ok()
+}
+
+/// Returns the `Set-Cookie` header that stores one.
+pub fn session_cookie(service: &Service, session: ProviderSession) -> Option<String> {
+    Some(SESSION.issue(
+        &*service.peer_keys()?,
+        &session.encode(service, SIGN_IN_TOKEN_BYTES_MAX)?,
+        SystemTime::now(),
+    ))
 }
 
 #[cfg(test)]

@@ -26,7 +26,16 @@ const SECTIONS: [(&str, &str, &[&str]); 6] = [
     (
         "Config",
         "config",
-        &["edit", "version", "rollback", "delete", "prefix-history", "prefix-diff", "prefix-rollback"],
+        &[
+            "edit",
+            "document",
+            "version",
+            "rollback",
+            "delete",
+            "prefix-history",
+            "prefix-diff",
+            "prefix-rollback",
+        ],
     ),
     ("Releases", "releases", &["rollout", "unreleased", "publish", "merged"]),
     ("Sessions", "sessions", &["session"]),

@@ -31,7 +31,7 @@ use axum::response::Redirect;
 use axum::routing::get;
 use holdfast_node::service::Service;
 
-pub use crate::cookie::token;
+pub use crate::cookie::{session, session_cookie, token};
 
 /// Returns the routes of the console. Each request must have an `Arc<Caller>` as an extension.
 pub fn routes(service: Arc<Service>) -> Router {
@@ -42,6 +42,7 @@ pub fn routes(service: Arc<Service>) -> Router {
         .route("/console/force-release", get(force_release::confirm).post(force_release::execute))
         .route("/console/config", get(config::show))
         .route("/console/edit", get(config::edit::open).post(config::edit::submit))
+        .route("/console/document", get(config::document::open).post(config::document::submit))
         .route("/console/version", get(config::history::version))
         .route("/console/rollback", get(config::history::rollback).post(config::history::rollback))
         .route("/console/delete", get(config::history::delete).post(config::history::delete))

@@ -141,7 +141,11 @@ pub(crate) async fn show(Extension(context): WithContext) -> Result<Screen> {
         node: context.service.node_id().to_string(),
         totals,
         counters,
-        is_empty: keys == 0 && claims == 0 && events.is_empty() && !context.has_more_namespaces,
+        is_empty: !context.namespaces.is_empty()
+            && keys == 0
+            && claims == 0
+            && events.is_empty()
+            && !context.has_more_namespaces,
         is_enforced: context.caller.requester().is_enforced,
         namespace: context.namespace()?.into(),
         findings,

@@ -10,7 +10,7 @@ use axum::response::{AppendHeaders, IntoResponse, Redirect, Response};
 use holdfast_node::auth::SignInAttempt;
 
 use crate::context::{Context, WithContext};
-use crate::cookie::{ATTEMPT, SIGN_IN_TOKEN_BYTES_MAX};
+use crate::cookie::{ATTEMPT, SIGN_IN, session_cookie};
 use crate::error::{ConsoleError, Result};
 use crate::format::shorten;
 use crate::frame::Screen;
@@ -76,8 +76,12 @@ pub(crate) async fn callback(Extension(context): WithContext, headers: HeaderMap
         Ok(cookie) => {
             // A redirect would continue the provider's navigation, to which the browser adds no `Strict` cookie.
             let next = sign_in::local_url(&next);
-            let headers =
-                [(SET_COOKIE, cookie), (SET_COOKIE, ATTEMPT.remove()), (REFRESH, format!("0; url={next}"))];
+            let headers = [
+                (SET_COOKIE, cookie),
+                (SET_COOKIE, ATTEMPT.remove()),
+                (SET_COOKIE, SIGN_IN.remove()),
+                (REFRESH, format!("0; url={next}")),
+            ];
             (AppendHeaders(headers), Screen::new("Signed in", &SignedIn { next: &next })).into_response()
         }
         Err(why) => failed(&context, &next, &why),
@@ -90,12 +94,7 @@ async fn redeem(context: &Context, attempt: &SignInAttempt) -> std::result::Resu
         return Err(format!("the provider has refused it: {}", shorten(&reason, 300)));
     }
     let responder = Some(context.get("iss")).filter(|url| !url.is_empty());
-    let (token, name) =
-        Box::pin(context.service.redeem_code(attempt, context.get("code"), responder)).await?;
-    if token.len() > SIGN_IN_TOKEN_BYTES_MAX {
-        return Err(format!(
-            "the ID token has more than {SIGN_IN_TOKEN_BYTES_MAX} bytes; have the provider include fewer groups or claims"
-        ));
-    }
-    sign_in::cookie_for(context, &token, &name.unwrap_or_default()).await.map_err(|error| error.detail)
+    let session = Box::pin(context.service.redeem_code(attempt, context.get("code"), responder)).await?;
+    session_cookie(&context.service, session)
+        .ok_or_else(|| "your groups that have bindings do not fit a cookie".to_owned())
 }

@@ -5,12 +5,12 @@ use std::time::SystemTime;
 use askama::Template;
 use axum::Extension;
 use axum::http::header::SET_COOKIE;
-use axum::response::{IntoResponse, Redirect, Response};
+use axum::response::{AppendHeaders, IntoResponse, Redirect, Response};
 use holdfast_core::access::Actor;
 use holdfast_node::auth::{Authenticated, Credentials};
 
 use crate::context::{Context, WithContext};
-use crate::cookie::{SIGN_IN, SIGN_IN_TOKEN_BYTES_MAX};
+use crate::cookie::{SESSION, SIGN_IN, SIGN_IN_TOKEN_BYTES_MAX};
 use crate::error::{ConsoleError, Result};
 use crate::format::{Link, url};
 use crate::frame::Screen;
@@ -51,14 +51,12 @@ pub(crate) async fn authenticate(context: &Context, token: &str) -> Result<Authe
 }
 
 /// Returns the `Set-Cookie` header that signs in with a token, if that is valid.
-pub(crate) async fn cookie_for(context: &Context, token: &str, name: &str) -> Result<String> {
+async fn cookie_for(context: &Context, token: &str) -> Result<String> {
     let authenticated = authenticate(context, token).await?;
     let keys = context.service.peer_keys().filter(|_| authenticated.requester.actor != Actor::Anonymous);
     let keys =
         keys.ok_or_else(|| ConsoleError::unauthenticated(authenticated.ignored.unwrap_or_default()))?;
-    let named = format!("{token}\n{name}");
-    let text = if name.is_empty() || named.len() > SIGN_IN_TOKEN_BYTES_MAX { token } else { &named };
-    Ok(SIGN_IN.issue(&keys, text, SystemTime::now()))
+    Ok(SIGN_IN.issue(&keys, token, SystemTime::now()))
 }
 
 /// Returns the URL of a page that a request has named. With this start, it has neither a scheme nor a host.
@@ -68,10 +66,14 @@ pub(crate) fn local_url(page: &str) -> String {
 
 pub(crate) async fn submit(Extension(context): WithContext) -> Result<Response> {
     check_available(&context)?;
-    let cookie = cookie_for(&context, &context.line("token", SIGN_IN_TOKEN_BYTES_MAX)?, "").await?;
-    Ok(([(SET_COOKIE, cookie)], Redirect::to(&local_url(context.get("next")))).into_response())
+    let cookie = cookie_for(&context, &context.line("token", SIGN_IN_TOKEN_BYTES_MAX)?).await?;
+    Ok((
+        AppendHeaders([(SET_COOKIE, cookie), (SET_COOKIE, SESSION.remove())]),
+        Redirect::to(&local_url(context.get("next"))),
+    )
+        .into_response())
 }
 
 pub(crate) async fn sign_out() -> impl IntoResponse {
-    ([(SET_COOKIE, SIGN_IN.remove())], Redirect::to("./"))
+    (AppendHeaders([(SET_COOKIE, SIGN_IN.remove()), (SET_COOKIE, SESSION.remove())]), Redirect::to("./"))
 }

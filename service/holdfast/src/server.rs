@@ -54,6 +54,8 @@ async fn start_node(listeners: Listeners, config: NodeConfig) -> Result<Node, Fa
     let console = service.config().console.then(|| Console {
         routes: holdfast_console::routes(Arc::clone(&service)),
         token: holdfast_console::token,
+        session: holdfast_console::session,
+        session_cookie: holdfast_console::session_cookie,
     });
     let app = App::new(Arc::clone(&service), console);
     // First, so that a client that has a response from the API also finds the metrics.

@@ -9,11 +9,12 @@ use holdfast_api::releases::{
     self as api, Assignment, ConsumerReport, ReleaseList, ReleaseRequest, RolloutRequest,
 };
 use holdfast_core::domain::{
-    ConfigItem, NewRelease, ReleaseAction, ReleaseCommand, RolloutAction, RolloutStep,
+    ConfigItem, NewRelease, ReleaseAction, ReleaseCommand, RolloutAction, RolloutOptions, RolloutStep,
 };
 use holdfast_core::{ClaimId, Revision, limits};
 use holdfast_node::service::{
-    AsJson, GetRelease, GetReleaseStatus, ListReleases, REPORT_WAIT_MS_MAX, Revised, default_pause_ms,
+    AsJson, GetRelease, GetReleaseStatus, ListReleases, REPORT_WAIT_MS_MAX, Revised, RolloutSettings,
+    default_pause_ms,
 };
 use http::StatusCode;
 use serde::Deserialize;
@@ -70,13 +71,13 @@ async fn change(
     app: &App,
     context: &Context,
     command: ReleaseCommand,
-    deadline_ms: Option<u64>,
+    settings: RolloutSettings,
     body: &[u8],
     status: StatusCode,
 ) -> Result<Response, ApiError> {
     let replay = context.replay_key(command.namespace.as_str(), body)?;
     let Revised { value, revision } =
-        app.service.change_releases(&context.caller, command, deadline_ms, replay).await?;
+        app.service.change_releases(&context.caller, command, settings, replay).await?;
     Ok(if status == StatusCode::NO_CONTENT {
         respond::no_content(revision)
     } else {
@@ -110,8 +111,15 @@ pub(crate) async fn create(
     let keep = keep.map(|keep| in_range("/keep", keep, 1, limits::RELEASES_KEPT_MAX)).transpose()?;
     let prefix = base.pop().unwrap_or_default();
     let action = ReleaseAction::Create(NewRelease { base, name, message, caller: None, keep });
-    change(&app, &context, ReleaseCommand { namespace, prefix, action }, None, &body, StatusCode::CREATED)
-        .await
+    change(
+        &app,
+        &context,
+        ReleaseCommand { namespace, prefix, action },
+        RolloutSettings::default(),
+        &body,
+        StatusCode::CREATED,
+    )
+    .await
 }
 
 /// `GET …/releases`.
@@ -153,8 +161,15 @@ pub(crate) async fn delete(
     let namespace = request::namespace(namespace)?;
     let ReleaseQuery { prefix, name, .. } = ReleaseQuery::of(&context, true)?;
     let action = ReleaseAction::Delete(name.filter(|name| name != "*"));
-    change(&app, &context, ReleaseCommand { namespace, prefix, action }, None, b"", StatusCode::NO_CONTENT)
-        .await
+    change(
+        &app,
+        &context,
+        ReleaseCommand { namespace, prefix, action },
+        RolloutSettings::default(),
+        b"",
+        StatusCode::NO_CONTENT,
+    )
+    .await
 }
 
 /// `GET …/rollout`.
@@ -189,9 +204,29 @@ pub(crate) async fn roll_out(
 ) -> Result<Response, ApiError> {
     let (context, body) = Context::without_query(request)?;
     let namespace = request::namespace(namespace)?;
-    let (RolloutRequest { prefix, action, release, steps, pause_ms, deadline_ms, .. }, body) =
-        request::json(&context, body).await?;
-    let action = match (action, release, steps.len(), pause_ms.or(deadline_ms)) {
+    let (
+        RolloutRequest {
+            prefix,
+            action,
+            release,
+            steps,
+            pause_ms,
+            deadline_ms,
+            tolerance_percent,
+            manual,
+            ..
+        },
+        body,
+    ) = request::json(&context, body).await?;
+    let prefix = read::prefix(prefix)?;
+    let of_start = pause_ms.or(deadline_ms).or(tolerance_percent).or(manual.then_some(0));
+    let action = match (action, release, steps.len(), of_start) {
+        (api::RolloutAction::Continue, None, 0, None) => {
+            let replay = context.replay_key(namespace.as_str(), &body)?;
+            let continued =
+                Box::pin(app.service.continue_rollout(&context.caller, namespace, prefix, replay)).await?;
+            return Ok(respond::json(StatusCode::OK, &continued.value, continued.revision));
+        }
         (api::RolloutAction::Start, release, count @ ..=limits::ROLLOUT_STEPS_MAX, _) => {
             RolloutAction::Start {
                 release,
@@ -218,16 +253,21 @@ pub(crate) async fn roll_out(
         _ => {
             return Err(invalid_field(
                 "/action",
-                "only start takes steps, pause_ms and deadline_ms, and only start and rollback take release",
+                "only start takes steps, pause_ms, deadline_ms, tolerance_percent and manual, and only start and rollback take release",
             ));
         }
     };
     if let (RolloutAction::Start { pause_ms, .. }, Some(deadline_ms)) = (&action, deadline_ms) {
         in_range("/deadline_ms", deadline_ms, pause_ms + 1, limits::ROLLOUT_DEADLINE_MS_MAX)?;
     }
-    let command =
-        ReleaseCommand { namespace, prefix: read::prefix(prefix)?, action: ReleaseAction::Rollout(action) };
-    change(&app, &context, command, deadline_ms, &body, StatusCode::OK).await
+    let tolerance_percent =
+        tolerance_percent.map(|percent| in_range("/tolerance_percent", percent, 0, 99)).transpose()?;
+    let options = RolloutOptions {
+        tolerance_percent: tolerance_percent.and_then(|it| it.try_into().ok()),
+        is_manual: manual,
+    };
+    let command = ReleaseCommand { namespace, prefix, action: ReleaseAction::Rollout(action) };
+    change(&app, &context, command, RolloutSettings { deadline_ms, options }, &body, StatusCode::OK).await
 }
 
 /// `POST …/consumers`.

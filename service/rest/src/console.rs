@@ -13,10 +13,10 @@ use axum::response::{IntoResponse, Response};
 use holdfast_api::{ErrorCode, header};
 use holdfast_core::access::{Actor, Requester};
 use holdfast_core::limits;
-use holdfast_node::auth::Authenticated;
+use holdfast_node::auth::{Authenticated, ProviderSession};
 use holdfast_node::front_end::ClientConnection;
 use holdfast_node::service::{Caller, SMALL_BYTES_MAX, Service};
-use http::header::{ACCEPT, AUTHORIZATION, HOST, UPGRADE_INSECURE_REQUESTS};
+use http::header::{ACCEPT, AUTHORIZATION, HOST, SET_COOKIE, UPGRADE_INSECURE_REQUESTS};
 use http::uri::Authority;
 use http::{HeaderMap, HeaderValue, Method};
 
@@ -37,8 +37,12 @@ const PUBLIC_ROUTE: &str = "/docs";
 pub struct Console {
     /// Its routes, at and below `/console`. Each request gets an `Arc<Caller>` as an extension.
     pub routes: Router,
-    /// Returns the bearer token in a request's cookie. A second line has the name of the person, if the token lacks it.
+    /// Returns the bearer token in a request's cookie.
     pub token: fn(&Service, &HeaderMap) -> Option<Vec<u8>>,
+    /// Returns the sign-in at an identity provider in a request's cookie.
+    pub session: fn(&Service, &HeaderMap) -> Option<ProviderSession>,
+    /// Returns the `Set-Cookie` header that stores one.
+    pub session_cookie: fn(&Service, ProviderSession) -> Option<String>,
 }
 
 impl Console {
@@ -75,8 +79,31 @@ pub(crate) async fn handle(
                       header; nothing was changed";
         return ApiError::new(ErrorCode::Forbidden, detail).into_response();
     }
+    let mut ended = None;
+    let is_exempt = route.starts_with("/console/assets/");
+    if let Some(session) =
+        (console.session)(&app.service, request.headers()).filter(|_| connection.is_tls() && !is_exempt)
+    {
+        match Box::pin(app.service.resume_sign_in(session, connection.address())).await {
+            Ok((caller, refreshed)) => {
+                connection.mark_identified();
+                let identified = Identified { account: app.service.account(&caller.requester), caller };
+                let mut response =
+                    admission::admit(app, identified, &connection, Box::new(request), route, next).await;
+                let cookie = refreshed
+                    .and_then(|session| (console.session_cookie)(&app.service, session)?.parse().ok());
+                // A page that sets a cookie itself signs in or out.
+                if let Some(cookie) = cookie.filter(|_| !response.headers().contains_key(SET_COOKIE)) {
+                    response.headers_mut().append(SET_COOKIE, cookie);
+                }
+                return response;
+            }
+            Err(why) => ended = Some(why),
+        }
+    }
     match identify(app, console, request.headers_mut(), &connection, route).await {
-        Ok(identified) => {
+        Ok(mut identified) => {
+            identified.caller.ignored = identified.caller.ignored.or(ended);
             let route = if is_locked_out(&identified.caller.requester) { PUBLIC_ROUTE } else { route };
             admission::admit(app, identified, &connection, Box::new(request), route, next).await
         }
@@ -97,10 +124,8 @@ async fn identify(
 ) -> Result<Identified, ApiError> {
     let service = &app.service;
     let cookie = connection.is_tls().then(|| (console.token)(service, headers)).flatten();
-    let mut lines = cookie.iter().flat_map(|text| text.split(|byte| *byte == b'\n'));
-    let token = lines.next();
-    let name = lines.next().map(|name| String::from_utf8_lossy(name).into());
-    if let Some(token) = token
+    // The cookies of 0.3.0 can have a second line.
+    if let Some(token) = cookie.as_ref().and_then(|text| text.split(|byte| *byte == b'\n').next())
         && let Ok(bearer) = HeaderValue::from_bytes(&[b"Bearer ", token].concat())
     {
         headers.insert(AUTHORIZATION, bearer);
@@ -112,11 +137,7 @@ async fn identify(
     if !is_enforced || (has_credential && !route.starts_with("/console/assets/")) {
         match authentication::identify(service, headers, connection, route).await {
             Err(error) if error.code() == ErrorCode::Unauthenticated => ignored = Some(error.0.detail),
-            identified => {
-                let mut identified = identified?;
-                identified.caller.name = identified.caller.name.or(name);
-                return Ok(identified);
-            }
+            identified => return identified,
         }
     }
     let public = authentication::identify(service, headers, connection, PUBLIC_ROUTE).await?;

@@ -15,6 +15,7 @@ const DIRECTION: &[(&str, &[&str])] = &[
     ("holdfast-zookeeper-wire", &["holdfast-types"]),
     ("holdfast-runtime", &["holdfast-text"]),
     ("holdfast-backup", &["holdfast-api", "holdfast-runtime"]),
+    ("holdfast-formats", &["holdfast-api", "holdfast-runtime", "holdfast-types"]),
     ("holdfast-rocksdb", &[]),
     ("holdfast-storage", &["holdfast-rocksdb", "holdfast-core", "holdfast-runtime"]),
     ("holdfast-peer", &["holdfast-types", "holdfast-runtime"]),
@@ -33,7 +34,10 @@ const DIRECTION: &[(&str, &[&str])] = &[
     ),
     // Front ends depend neither on each other nor on raft, storage or peer.
     ("holdfast-rest", &["holdfast-node", "holdfast-api", "holdfast-core", "holdfast-runtime"]),
-    ("holdfast-console", &["holdfast-node", "holdfast-api", "holdfast-core", "holdfast-runtime"]),
+    (
+        "holdfast-console",
+        &["holdfast-node", "holdfast-formats", "holdfast-api", "holdfast-core", "holdfast-runtime"],
+    ),
     ("holdfast-etcd", &["holdfast-node", "holdfast-etcd-wire", "holdfast-core", "holdfast-runtime"]),
     (
         "holdfast-zookeeper",
@@ -41,7 +45,14 @@ const DIRECTION: &[(&str, &[&str])] = &[
     ),
     (
         "holdfast-cli",
-        &["holdfast-zookeeper-wire", "holdfast-api", "holdfast-gossip", "holdfast-types", "holdfast-runtime"],
+        &[
+            "holdfast-zookeeper-wire",
+            "holdfast-formats",
+            "holdfast-api",
+            "holdfast-gossip",
+            "holdfast-types",
+            "holdfast-runtime",
+        ],
     ),
     (
         "holdfast",

@@ -8,10 +8,14 @@ use clap::Args;
 use holdfast_api::client::{WriteCondition, WriteOptions};
 use holdfast_api::config::{ConfigItem, ETag};
 use holdfast_api::terminal::printable;
+use holdfast_formats::document::DocumentFormat;
+use holdfast_formats::leaf;
 use holdfast_runtime::exit::{ExitReason, Fatal};
 use tempfile::{NamedTempFile, TempPath};
 
+use crate::config::document::DocumentEdit;
 use crate::config::item::{describe_key, find, print_written};
+use crate::config::secret::ShowSecrets;
 use crate::config::{AnyKeyArg, MessageArg, any_key, value};
 use crate::descendants::{Descendants, GRACE_DEFAULT};
 use crate::output;
@@ -24,9 +28,17 @@ const EDITOR_DEFAULT: &str = "vi";
 /// The flags of `holdfast config edit`.
 #[derive(Debug, Args)]
 pub(super) struct EditArgs {
-    /// Key to edit
-    #[arg(value_name = "KEY", value_parser = crate::names::any_key)]
+    /// Key to edit, or a prefix that ends with / to edit its keys as one document
+    #[arg(value_name = "KEY", value_parser = key_or_all)]
     key: String,
+    /// Format of the document [default: the one that the keys came in where they show it, or else yaml]
+    #[arg(long, value_enum, conflicts_with_all = ["content_type", "any_key"])]
+    format: Option<DocumentFormat>,
+    #[command(flatten)]
+    secrets: ShowSecrets,
+    /// Save a document without asking on a terminal
+    #[arg(long, short)]
+    yes: bool,
     /// Media type of the value
     /// [default: the current type, or inferred from the extension of KEY]
     #[arg(long, value_name = "TYPE")]
@@ -39,9 +51,18 @@ pub(super) struct EditArgs {
     message: MessageArg,
 }
 
+fn key_or_all(text: &str) -> Result<String, String> {
+    if text.is_empty() { Ok(String::new()) } else { crate::names::any_key(text) }
+}
+
 /// `holdfast config edit`.
 pub(super) async fn edit(args: EditArgs, target: &ClientTarget) -> Result<(), Fatal> {
-    let EditArgs { key, content_type, any, syntax, message } = args;
+    let EditArgs { key, format, secrets, yes, content_type, any, syntax, message } = args;
+    if format.is_some() || key.is_empty() || (key.ends_with('/') && !any.any_key) {
+        let message = message.message.as_deref().unwrap_or_default();
+        let request = DocumentEdit { prefix: &key, format, secrets, is_confirmed: yes, message };
+        return Box::pin(request.run(target)).await;
+    }
     any_key::check_written(&key, any.any_key)?;
     let what = format!("edit {}", describe_key(target, &key));
     let item = find(target, &key, None, None).await.map_err(|error| target.failed(&what, &error))?;
@@ -49,7 +70,7 @@ pub(super) async fn edit(args: EditArgs, target: &ClientTarget) -> Result<(), Fa
     let edit_file = EditFile::new(&key, &before).map_err(|error| temp_file_error(&what, &error))?;
     let is_finished = open_editor(&what, edit_file.path()).await?;
     let after = edit_file.read().map_err(|error| temp_file_error(&what, &error))?;
-    let after = without_added_mark(&before, after);
+    let after = without_added_line_end(&before, without_added_mark(&before, after));
     if !is_finished {
         let fatal =
             Fatal::new(ExitReason::Refused, format!("cannot {what}: terminated; nothing was changed"));
@@ -61,6 +82,13 @@ pub(super) async fn edit(args: EditArgs, target: &ClientTarget) -> Result<(), Fa
     if after == before.as_bytes() && same_type {
         return output::done(target.output, &format!("{} unchanged; nothing was written", printable(&key)));
     }
+    // A value that no longer has its type is caught by the check of its syntax below.
+    let typed =
+        item.as_ref().filter(|_| content_type.is_none()).map(|item| leaf::edited(item, after.clone()));
+    let (after, content_type) = match typed.filter(leaf::is_typed) {
+        Some(typed) => (typed.value.unwrap_or_default(), Some(typed.content_type)),
+        None => (after, content_type),
+    };
     let content_type = content_type
         .or_else(|| item.as_ref().map(|item| item.content_type.clone()))
         .unwrap_or_else(|| value::media_type([key.as_str()], &after).to_owned());
@@ -108,14 +136,21 @@ fn without_added_mark(before: &str, after: Vec<u8>) -> Vec<u8> {
     }
 }
 
+/// Removes the line end that editors add to a value that has none, such as `false` or a host name.
+fn without_added_line_end(before: &str, after: Vec<u8>) -> Vec<u8> {
+    let line = after.strip_suffix(b"\n").map(|line| line.strip_suffix(b"\r").unwrap_or(line));
+    let is_added = |line: &&[u8]| !before.is_empty() && !before.contains('\n') && !line.contains(&b'\n');
+    line.filter(is_added).map(<[u8]>::to_vec).unwrap_or(after)
+}
+
 /// The temporary file that the editor works on, readable only by this user.
-struct EditFile {
+pub(super) struct EditFile {
     path: TempPath,
 }
 
 impl EditFile {
     /// Creates the file with the key's extension, from which editors choose their syntax highlighting.
-    fn new(key: &str, text: &str) -> std::io::Result<Self> {
+    pub(super) fn new(key: &str, text: &str) -> std::io::Result<Self> {
         let suffix = value::extension(key).map(|extension| format!(".{extension}")).unwrap_or_default();
         let mut file: NamedTempFile =
             tempfile::Builder::new().prefix("holdfast-edit-").suffix(&suffix).tempfile()?;
@@ -123,19 +158,23 @@ impl EditFile {
         Ok(Self { path: file.into_temp_path() })
     }
 
-    fn path(&self) -> &Path {
+    pub(super) fn path(&self) -> &Path {
         &self.path
     }
 
-    fn read(&self) -> std::io::Result<Vec<u8>> {
+    pub(super) fn read(&self) -> std::io::Result<Vec<u8>> {
         // Read by path, because an editor may have replaced the file.
         std::fs::read(&self.path)
     }
 
     /// Keeps the file, and adds its path and advice to the error.
-    fn kept(self, mut fatal: Fatal, key: &str) -> Fatal {
+    fn kept(self, fatal: Fatal, key: &str) -> Fatal {
+        self.kept_with(fatal, |path| kept_text(path, key))
+    }
+
+    pub(super) fn kept_with(self, mut fatal: Fatal, advice: impl FnOnce(&Path) -> String) -> Fatal {
         match self.path.keep() {
-            Ok(path) => fatal.reason.push_str(&kept_text(&path, key)),
+            Ok(path) => fatal.reason.push_str(&advice(&path)),
             Err(error) => {
                 fatal.reason.push_str(&format!("\n  cannot save your edit: {}", error.error));
             }
@@ -153,14 +192,14 @@ fn kept_text(path: &Path, key: &str) -> String {
     )
 }
 
-fn temp_file_error(what: &str, error: &std::io::Error) -> Fatal {
+pub(super) fn temp_file_error(what: &str, error: &std::io::Error) -> Fatal {
     Fatal::new(ExitReason::Refused, format!("cannot {what}: temporary file error: {error}"))
 }
 
 /// Runs the editor until it exits; false if a signal ended it first, together with all that it started.
 ///
 /// An editor that exits by itself may leave a window or a server running.
-async fn open_editor(what: &str, path: &Path) -> Result<bool, Fatal> {
+pub(super) async fn open_editor(what: &str, path: &Path) -> Result<bool, Fatal> {
     let editor = ["VISUAL", "EDITOR"]
         .into_iter()
         .find_map(|name| std::env::var(name).ok().filter(|editor| !editor.trim().is_empty()));

@@ -2,27 +2,27 @@
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::process::CommandExt;
-use std::process::{Command, ExitCode, Stdio};
-use std::time::{Duration, Instant};
+use std::process::{Command, ExitCode, ExitStatus};
+use std::time::Duration;
 
 use clap::Args;
-use holdfast_api::releases::ConsumerReport;
+use holdfast_api::releases::{ConsumerReport, LABEL_EXIT_CODE};
 use holdfast_api::terminal::printable;
 use holdfast_runtime::exit::{ExitReason, Fatal};
 
-use crate::config::formats::directory::Files;
 use crate::config::source::{self, SourceArgs};
 use crate::target::ClientTarget;
-use crate::{names, output};
+use crate::{child, names, output};
+use holdfast_formats::directory::Files;
 
 /// Linux's limit for one variable, with its name, `=` and terminator.
 const VARIABLE_BYTES_MAX: usize = 128 << 10;
-/// Makes this command the child process that reports for the program.
-const REPORT_VARIABLE: &str = "_HOLDFAST_REPORT";
 const REPORT_PERIOD: Duration = Duration::from_secs(5);
+/// The longest delay of an exit. It outlasts an election.
+const LAST_REPORT_TIME: Duration = Duration::from_secs(3);
 
 /// The flags of `holdfast config exec`.
 #[derive(Debug, Args)]
@@ -40,14 +40,8 @@ pub(super) struct ExecArgs {
     command: Vec<String>,
 }
 
-/// `holdfast config exec`. Replaces this process, and returns only if that fails.
+/// `holdfast config exec`. The program replaces this process, unless that stays to report for it.
 pub(super) async fn exec(args: ExecArgs, target: &ClientTarget) -> Result<ExitCode, Fatal> {
-    if let Some((parent, report)) =
-        std::env::var(REPORT_VARIABLE).ok().and_then(|json| serde_json::from_str(&json).ok())
-    {
-        report_for(parent, report, target).await;
-        return Ok(ExitCode::SUCCESS);
-    }
     let ExecArgs { prefixes, source, keep_case, command } = args;
     let (program, arguments) = command.split_first().expect("a command is required");
     let cannot_run = |cause: &str| printable(&format!("cannot run {program}: {cause}"));
@@ -65,39 +59,53 @@ pub(super) async fn exec(args: ExecArgs, target: &ClientTarget) -> Result<ExitCo
     target.mute_retry_warnings();
     let report = follower.finish().await;
     let variables = variables.map_err(|cause| Fatal::new(ExitReason::Refused, cannot_run(&cause)))?;
-    if source.released || source.name.is_some() {
-        let mut reporter = Command::new("/proc/self/exe");
-        reporter
-            .arg0("holdfast")
-            .args(std::env::args_os().skip(1))
-            .env(REPORT_VARIABLE, serde_json::json!([std::process::id(), report]).to_string());
-        if let Err(error) = reporter.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn()
-        {
-            output::warning(&format!("cannot start the process that reports this consumer: {error}"));
+    let variables = variables.iter().map(|(name, value)| (name, OsStr::from_bytes(value)));
+    let error = if source.released || source.name.is_some() {
+        let mut supervised = child::command();
+        supervised.args(&command).envs(variables);
+        match run_and_report(supervised, report, target).await {
+            Ok(status) => return Ok(child::end_like(status)),
+            Err(error) => error,
         }
-    }
-    let error = Command::new(program)
-        .args(arguments)
-        .envs(variables.iter().map(|(name, value)| (name, OsStr::from_bytes(value))))
-        .exec();
+    } else {
+        Command::new(program).args(arguments).envs(variables).exec()
+    };
     output::notice(&format!("error: {}", cannot_run(&error.to_string())));
     Ok(ExitCode::from(if error.kind() == ErrorKind::NotFound { 127 } else { 126 }))
 }
 
-/// Repeats a report for as long as the parent process runs.
-async fn report_for(parent: u32, mut report: ConsumerReport, target: &ClientTarget) {
+/// Reports while the program runs, and then how it has ended.
+async fn run_and_report(
+    command: Command,
+    mut report: ConsumerReport,
+    target: &ClientTarget,
+) -> io::Result<ExitStatus> {
     let client = target.client().with_deadline(REPORT_PERIOD);
-    let mut due = Instant::now() + REPORT_PERIOD;
-    while !report.leaving {
-        tokio::time::sleep(Duration::from_millis(200)).await;
-        report.leaving = std::os::unix::process::parent_id() != parent;
-        if report.leaving || due <= Instant::now() {
-            due = Instant::now() + REPORT_PERIOD;
+    let reporting = async {
+        loop {
+            tokio::time::sleep(REPORT_PERIOD).await;
             let assigned =
                 client.report_consumer(&target.namespace, &report).await.ok().filter(|_| report.released);
             report.received = assigned.map_or(report.received, |assigned| assigned.value.revision);
         }
+    };
+    let status = tokio::select! {
+        status = child::run(command) => status?,
+        never = reporting => never,
+    };
+    report.sequence += 1;
+    report.leaving = true;
+    report.received = report.applied;
+    if status.success() {
+        report.labels.insert(LABEL_EXIT_CODE.to_owned(), "0".to_owned());
+    } else if !child::was_stopped(status) {
+        report.applied = 0;
+        report.failed = true;
+        report.error = Some(format!("the program has ended with {status}"));
     }
+    // The result of the program does not depend on the cluster.
+    drop(client.with_deadline(LAST_REPORT_TIME).report_consumer(&target.namespace, &report).await);
+    Ok(status)
 }
 
 /// Returns the values by the names of their variables.

@@ -5,14 +5,15 @@ use std::path::PathBuf;
 use clap::{Args, ValueEnum};
 
 use holdfast_api::query::ListQuery;
+use holdfast_runtime::document::Syntax;
 use holdfast_runtime::exit::{ExitReason, Fatal};
 
-use crate::config::archive::{self, ExportHeader};
-use crate::config::formats::{EnvReader, directory, write};
 use crate::config::item::list_all;
 use crate::progress::ProgressLine;
 use crate::target::ClientTarget;
 use crate::{config::source, output};
+use holdfast_formats::archive::{self, ExportHeader};
+use holdfast_formats::{EnvReader, directory, write};
 
 /// The flags of `holdfast config export`.
 #[derive(Debug, Args)]
@@ -60,6 +61,8 @@ enum ExportFormat {
     Toml,
     /// Java properties, with names joined by dots
     Properties,
+    /// INI, with a section for each folder
+    Ini,
     /// A Kubernetes ConfigMap manifest
     Configmap,
 }
@@ -91,6 +94,13 @@ pub(super) async fn export(args: ExportArgs, target: &ClientTarget) -> Result<()
     };
     source::warnings(&prefixes, &snapshot).iter().for_each(|warning| output::warning(warning));
     let items = source::items(&snapshot);
+    let syntax = [
+        (ExportFormat::Json, Syntax::Json),
+        (ExportFormat::Yaml, Syntax::Yaml),
+        (ExportFormat::Toml, Syntax::Toml),
+    ];
+    let syntax = syntax.into_iter().find(|(of, _)| *of == format);
+    let mut warnings = syntax.map(|(_, syntax)| write::lost_types(&items, syntax)).unwrap_or_default();
     let written = match format {
         ExportFormat::Ndjson => unreachable!("it has returned above"),
         ExportFormat::Directory => {
@@ -105,9 +115,11 @@ pub(super) async fn export(args: ExportArgs, target: &ClientTarget) -> Result<()
         ExportFormat::Yaml => write::yaml(&items),
         ExportFormat::Toml => write::toml(&items),
         ExportFormat::Properties => write::properties(&items),
-        ExportFormat::Env => write::env(&items, env_reader.as_deref().unwrap_or_default()),
+        ExportFormat::Env => write::env(&items, env_reader.as_deref().unwrap_or_default(), &mut warnings),
+        ExportFormat::Ini => write::ini(&items),
         ExportFormat::Configmap => write::config_map(&items, &name.unwrap_or(object_name(last))),
     };
+    warnings.iter().for_each(|warning| output::warning(warning));
     let text = written.map_err(|cause| {
         Fatal::new(
             ExitReason::Refused,
@@ -131,7 +143,10 @@ async fn archive(prefix: Option<String>, at: Option<u64>, target: &ClientTarget)
     let counted = list_all(target, &query).await?;
     let total = counted.items.len() as u64;
     let prefix = query.prefix.as_deref().unwrap_or_default();
-    let header = ExportHeader::new(namespace, counted.revision, prefix, total);
+    let mut header = ExportHeader::new(namespace, counted.revision, prefix, total);
+    let marks = super::secret::list(target).await?.prefixes.into_iter();
+    header.secrets =
+        marks.filter(|mark| counted.items.iter().any(|item| item.key.starts_with(mark))).collect();
     output::bytes(archive::line(&header).as_bytes())?;
     let mut progress = ProgressLine::on_terminal();
     query = ListQuery { values: true, at_revision: Some(counted.revision), ..query };

@@ -16,12 +16,12 @@ use holdfast_runtime::exit::{ExitReason, Fatal};
 use holdfast_types::{ConfigKey, limits};
 use serde::Serialize;
 
-use crate::config::formats::leaf;
 use crate::config::prefix::{self, PrefixWriteArgs, Selection, SelectionArgs};
 use crate::config::{AnyKeyArg, MessageArg, any_key, value};
 use crate::output::{self, Format};
 use crate::target::ClientTarget;
 use crate::{names, pages};
+use holdfast_formats::leaf;
 
 /// The flags of `holdfast config get`.
 #[derive(Debug, Args)]
@@ -261,10 +261,15 @@ pub(super) async fn put(args: PutArgs, target: &ClientTarget) -> Result<(), Fata
         // The key is new, or the write will fail with a better reason.
         Err(_) => None,
     };
-    let content_type = content_type.unwrap_or_else(|| {
-        let inferred = value::media_type(file.into_iter().chain([key.as_str()]), &bytes);
-        old.as_ref().map_or_else(|| inferred.to_owned(), |old| leaf::edited_media_type(old, &bytes, inferred))
-    });
+    let inferred = value::media_type(file.into_iter().chain([key.as_str()]), &bytes);
+    let (bytes, content_type) = match (content_type, &old) {
+        (Some(content_type), _) => (bytes, content_type),
+        (None, Some(old)) if inferred.starts_with("text/plain") && leaf::is_typed(old) => {
+            value::edited(old, bytes)
+        }
+        (None, Some(old)) => (bytes, leaf::with_names(inferred, old)),
+        (None, None) => (bytes, inferred.to_owned()),
+    };
     syntax.check(&key, &content_type, &bytes, async { old?.value }).await?;
     let client = message.client(target.client());
     if ttl.is_some() {

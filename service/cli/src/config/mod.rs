@@ -2,20 +2,19 @@
 //!
 //! ```text
 //!   item     get, put, rm, list          history  history, diff, rollback        edit     in the user's editor
-//!   watch    changes as they happen      archive, formats  the files of export and import
+//!   watch    changes as they happen      document a prefix in the user's editor
 //!   prefix   rm, history, diff and rollback with --prefix                        schema   JSON Schemas
 //!   sync     a directory that follows a prefix        exec     keys as environment variables
-//!   value    media types and previews of values        any_key  keys that are not paths
+//!   value    previews of values                        any_key  keys that are not paths
 //!   source   layers and releases for export, sync and exec        release  releases and rollouts
 //! ```
 
 mod any_key;
-mod archive;
 mod compare;
+mod document;
 mod edit;
 mod exec;
 mod export;
-mod formats;
 mod history;
 mod import;
 mod item;
@@ -32,9 +31,9 @@ mod watch;
 
 use std::process::ExitCode;
 
-pub use archive::VERSION as EXPORT_VERSION;
 use clap::{Args, Subcommand};
 use holdfast_api::client::Client;
+pub use holdfast_formats::archive::VERSION as EXPORT_VERSION;
 use holdfast_runtime::exit::Fatal;
 use holdfast_types::limits;
 
@@ -107,14 +106,17 @@ enum Command {
   holdfast config put jobs/result done --guard lock=jobs/nightly,token=42"
     )]
     Put(item::PutArgs),
-    /// Edit a value in your editor
+    /// Edit a value, or all keys of a prefix as one document, in your editor
     ///
     /// Opens the value in $VISUAL or $EDITOR (default: vi) and writes back what you save. If
     /// the key was modified in the meantime, the write is rejected and your edit is saved in a
     /// file. A key that does not exist is created.
+    ///
+    /// For a prefix, it shows the changed lines, and writes only the changed keys, as one revision.
     #[command(
         verbatim_doc_comment,
         after_help = "Examples:
+  holdfast config edit app/ -m 'Raise the timeout'
   holdfast config edit app/settings.json
   EDITOR='code --wait' holdfast config edit app/settings.json"
     )]
@@ -306,7 +308,8 @@ enum Command {
     /// is not a letter or a digit: app/db/host becomes DB_HOST. The keys are read once, at one
     /// revision, and override inherited variables.
     ///
-    /// CMD replaces this process, so it receives signals and sets the exit code. The exit code is
+    /// CMD receives the signals and sets the exit code. It replaces this process, or with
+    /// --released or --name is its child. The exit code is
     /// 126 if CMD cannot be executed, and 127 if it is not found.
     #[command(
         verbatim_doc_comment,

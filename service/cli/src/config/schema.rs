@@ -11,10 +11,10 @@ use holdfast_runtime::exit::{ExitReason, Fatal};
 use holdfast_types::limits;
 use serde_json::Value;
 
-use crate::config::formats::json::without_comments;
 use crate::config::prefix::describe_prefix;
 use crate::output;
 use crate::target::ClientTarget;
+use holdfast_formats::json::without_comments;
 
 /// The flags of `holdfast config schema`.
 #[derive(Debug, Args)]
@@ -168,7 +168,7 @@ pub(super) async fn check_trees(
             })
         });
         let check = || {
-            let tree = super::formats::write::json(&items.collect::<Vec<_>>())?
+            let tree = holdfast_formats::write::json(&items.collect::<Vec<_>>())?
                 .parse::<Value>()
                 .map_err(|error| error.to_string())?;
             let validator =

@@ -9,8 +9,7 @@ use crate::config::prefix::describe_prefix;
 use crate::output;
 use crate::target::ClientTarget;
 
-/// The text that stands for a secret value.
-pub(super) const MASK: &str = "(secret)";
+pub(super) use holdfast_formats::document::MASK;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Command {
@@ -75,7 +74,16 @@ pub(super) async fn copy_marks(target: &ClientTarget, from: &str, to: &str) -> R
     let secrets = list(target).await?;
     let below = secrets.prefixes.iter().filter_map(|mark| mark.strip_prefix(from));
     let names: Vec<_> = if secrets.cover(from) { vec![""] } else { below.collect() };
-    for mark in names.into_iter().map(|name| format!("{to}{name}")).filter(|mark| !secrets.cover(mark)) {
+    add_marks(target, names.into_iter().map(|name| format!("{to}{name}")).collect()).await
+}
+
+/// Marks prefixes that get secret values, or warns if the caller may not.
+pub(super) async fn add_marks(target: &ClientTarget, marks: Vec<String>) -> Result<(), Fatal> {
+    if marks.is_empty() {
+        return Ok(());
+    }
+    let secrets = list(target).await?;
+    for mark in marks.into_iter().filter(|mark| !secrets.cover(mark)) {
         match target.client().mark_secret(&target.namespace, &mark, true).await {
             Ok(_) => output::notice(&format!("marked {mark:?} as secret, like its source")),
             Err(error) => output::warning(&format!(

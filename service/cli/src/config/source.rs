@@ -8,10 +8,10 @@ use holdfast_api::config::ConfigItem;
 use holdfast_runtime::exit::{ExitReason, Fatal};
 use holdfast_types::limits;
 
-use crate::config::formats::directory::Files;
-use crate::config::formats::leaf;
 use crate::target::ClientTarget;
 use crate::{names, output};
+use holdfast_formats::directory::Files;
+use holdfast_formats::leaf;
 
 /// The flags of a consumer.
 #[derive(Debug, Args)]

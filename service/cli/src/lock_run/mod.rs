@@ -16,10 +16,10 @@ mod acquire;
 mod channel;
 mod guard;
 mod hold;
-mod reexec;
-mod signals;
+pub(crate) mod reexec;
+pub(crate) mod signals;
 pub(crate) mod steps;
-mod terminal;
+pub(crate) mod terminal;
 mod timing;
 mod waiting;
 

@@ -13,7 +13,7 @@ use crate::signal::IgnoredSignals;
 /// A signal that is sent to `holdfast` but meant for the command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub(super) enum ForwardedSignal {
+pub(crate) enum ForwardedSignal {
     /// Hangup, or a request to reload the configuration.
     Hup,
     /// Ctrl-C.
@@ -33,11 +33,11 @@ pub(super) enum ForwardedSignal {
 }
 
 impl ForwardedSignal {
-    pub(super) const ALL: [Self; 8] =
+    pub(crate) const ALL: [Self; 8] =
         [Self::Hup, Self::Int, Self::Quit, Self::Term, Self::Usr1, Self::Usr2, Self::Winch, Self::Tstp];
 
     /// Returns the operating system's signal.
-    pub(super) const fn raw(self) -> RawSignal {
+    pub(crate) const fn raw(self) -> RawSignal {
         match self {
             Self::Hup => RawSignal::HUP,
             Self::Int => RawSignal::INT,
@@ -51,7 +51,7 @@ impl ForwardedSignal {
     }
 
     /// Returns whether the signal asks a program to exit.
-    pub(super) const fn is_termination(self) -> bool {
+    pub(crate) const fn is_termination(self) -> bool {
         match self {
             Self::Hup | Self::Int | Self::Quit | Self::Term => true,
             Self::Usr1 | Self::Usr2 | Self::Winch | Self::Tstp => false,
@@ -62,14 +62,14 @@ impl ForwardedSignal {
 /// Handlers for the forwarded signals. Once they are installed, the default actions do not apply to this
 /// process.
 #[derive(Debug)]
-pub(super) struct Signals {
+pub(crate) struct Signals {
     caught: Vec<(ForwardedSignal, Signal)>,
 }
 
 impl Signals {
     /// Installs the handlers, except for signals that this process inherited as ignored. `nohup` and shells
     /// that start background jobs rely on that, and the command then ignores them too.
-    pub(super) fn catch() -> io::Result<Self> {
+    pub(crate) fn catch() -> io::Result<Self> {
         let ignored = IgnoredSignals::read();
         let mut caught = Vec::with_capacity(ForwardedSignal::ALL.len());
         for forwarded in ForwardedSignal::ALL {
@@ -82,7 +82,7 @@ impl Signals {
     }
 
     /// Waits for the next signal.
-    pub(super) async fn next(&mut self) -> ForwardedSignal {
+    pub(crate) async fn next(&mut self) -> ForwardedSignal {
         poll_fn(|context| {
             for (forwarded, stream) in &mut self.caught {
                 if stream.poll_recv(context).is_ready() {

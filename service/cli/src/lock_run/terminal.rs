@@ -21,20 +21,20 @@ const RETURN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The terminal that controls this process.
 #[derive(Debug)]
-pub(super) struct ControllingTerminal {
+pub(crate) struct ControllingTerminal {
     device: File,
 }
 
 impl ControllingTerminal {
     /// Opens the controlling terminal, if there is one.
-    pub(super) fn controlling() -> Option<Self> {
+    pub(crate) fn controlling() -> Option<Self> {
         let device = OpenOptions::new().read(true).write(true).open("/dev/tty").ok()?;
         Some(Self { device })
     }
 
     /// Returns whether this process is in the foreground. Only then may it change the foreground group: in
     /// the background, the attempt would stop it.
-    pub(super) fn is_ours(&self) -> bool {
+    pub(crate) fn is_ours(&self) -> bool {
         self.foreground() == Some(getpgrp())
     }
 

@@ -4,8 +4,10 @@ use askama::Template;
 use axum::Extension;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Redirect, Response};
-use holdfast_core::domain::PutConfig;
+use holdfast_core::domain::{ConfigItem, PutConfig};
 use holdfast_core::{ConfigKey, Revision, limits};
+use holdfast_formats::leaf;
+use holdfast_formats::value::new_item;
 use holdfast_node::service::WriteOptions;
 use holdfast_runtime::document::check_syntax;
 
@@ -74,6 +76,21 @@ pub(crate) async fn open(Extension(context): WithContext) -> Result<Screen> {
     Ok(Screen::new(if key.is_none() { "New key" } else { "Edit key" }, &editor))
 }
 
+/// Returns the value and its type in the form in which a number, a boolean or a list stays one.
+fn as_setting(
+    key: &ConfigKey,
+    current: Option<&ConfigItem>,
+    value: String,
+    content_type: &str,
+) -> (String, String) {
+    let old = current.filter(|old| old.content_type == content_type);
+    let old = old.map(|old| new_item(key.as_str().to_owned(), old.value.to_vec(), Some(content_type)));
+    match old.map(|old| leaf::edited(&old, value.clone().into_bytes())).filter(leaf::is_typed) {
+        Some(new) => (String::from_utf8_lossy(&new.value.unwrap_or_default()).into_owned(), new.content_type),
+        None => (value, content_type.to_owned()),
+    }
+}
+
 pub(crate) async fn submit(Extension(context): WithContext) -> Result<Response> {
     let is_new = context.get("key").is_empty();
     let key = if is_new { ConfigKey::new(context.get("name"))? } else { context.key()? };
@@ -92,23 +109,24 @@ pub(crate) async fn submit(Extension(context): WithContext) -> Result<Response> 
     }
     let message = context.line("message", limits::MESSAGE_BYTES_MAX)?;
     let current = read_item(&context, &key, None).await?;
+    let (value, content_type) = &as_setting(&key, current.as_ref(), value, content_type);
     let opened_at = context.revision("base")?;
     let (base, precondition) = base_of(current.as_ref());
     let managed_by = current.as_ref().map_or("", |item| &item.managed_by);
-    let reviewed = digest(&[key.as_str(), &base.to_string(), content_type, &value]);
+    let reviewed = digest(&[key.as_str(), &base.to_string(), content_type, value]);
     if context.get("save") == reviewed {
         let target = Redirect::to(&href(&context, key.as_str(), false));
         let put = PutConfig {
             namespace: context.namespace()?,
             key,
-            value: value.into(),
+            value: value.clone().into(),
             content_type: content_type.to_owned(),
             session: current.as_ref().and_then(|item| item.session.clone()),
             managed_by: managed_by.to_owned(),
             precondition,
             guard: None,
         };
-        let options = WriteOptions { message, ..WriteOptions::default() };
+        let options = WriteOptions { message: context.message()?, ..WriteOptions::default() };
         Box::pin(context.service.put_config(&context.caller, put, options)).await?;
         return Ok(target.into_response());
     }
@@ -128,7 +146,7 @@ pub(crate) async fn submit(Extension(context): WithContext) -> Result<Response> 
         key: key.as_str(),
         is_new,
         cancel_href: href(&context, if is_new { context.get("prefix") } else { key.as_str() }, is_new),
-        value: &value,
+        value,
         is_crlf,
         content_type,
         message: &message,

@@ -7,7 +7,7 @@ use axum::response::{IntoResponse, Redirect, Response};
 use holdfast_core::domain::{
     ConfigItem, ConfigVersionView, DeleteConfig, Precondition, Rejection, RollbackConfig,
 };
-use holdfast_core::{ConfigKey, Revision, limits};
+use holdfast_core::{ConfigKey, Revision};
 use holdfast_node::service::{GetHistory, KeyHistory, WriteOptions};
 
 use super::secret::Masked;
@@ -148,7 +148,7 @@ async fn replace(context: &Context, to: Option<Revision>) -> Result<Response> {
     let (base, precondition) = base_of(current.as_ref());
     let managed_by = current.as_ref().map_or("", |item| &item.managed_by);
     if context.is_post && context.revision("base")? == base {
-        let message = context.line("message", limits::MESSAGE_BYTES_MAX)?;
+        let message = context.message()?;
         let options = WriteOptions { message, ..WriteOptions::default() };
         let service = &context.service;
         let caller = &context.caller;

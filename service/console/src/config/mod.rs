@@ -1,5 +1,6 @@
 //! Config: the tree of keys, beside a folder, the results of a search, or one key with its history.
 
+pub(crate) mod document;
 pub(crate) mod edit;
 pub(crate) mod history;
 pub(crate) mod prefix;
@@ -89,7 +90,7 @@ struct EntryRow {
 #[template(path = "folder.html")]
 struct FolderPanel {
     heading: String,
-    related: [Link; 2],
+    related: [Link; 3],
     entries: Vec<EntryRow>,
     is_search: bool,
     /// Whether the caller may read only some of the keys, which the tree shows.
@@ -141,7 +142,7 @@ async fn folder(context: &Context, prefix: &str, search: &str, marks: &Marks) ->
             ("", _) => visible(last_segment(prefix)),
             _ => format!("Keys that contain “{search}”"),
         },
-        related: [("History", "prefix-history"), ("Releases", "rollout")]
+        related: [("Edit as a document", "document"), ("History", "prefix-history"), ("Releases", "rollout")]
             .map(|(text, page)| Link::new(text, context.url(page, &[("prefix", prefix)]), false)),
         entries: entries.collect(),
         is_search: !search.is_empty(),

@@ -5,7 +5,7 @@ use axum::Extension;
 use axum::response::{IntoResponse, Redirect, Response};
 use holdfast_core::access::{Need, Resource, Verb};
 use holdfast_core::domain::{KeyDiff, Rejection, RollbackPrefix};
-use holdfast_core::{ConfigKey, Revision, limits};
+use holdfast_core::{ConfigKey, Revision};
 use holdfast_node::service::{DiffPrefix, GetPrefixHistory, PageRequest, ServiceError, WriteOptions};
 
 use super::history::VersionRow;
@@ -107,10 +107,7 @@ pub(crate) async fn rollback(Extension(context): WithContext) -> Result<Response
         return Ok(changes(&context, base).await?.into_response());
     }
     let target = Redirect::to(&context.url("prefix-history", &[("prefix", &prefix)]));
-    let options = WriteOptions {
-        message: context.line("message", limits::MESSAGE_BYTES_MAX)?,
-        ..WriteOptions::default()
-    };
+    let options = WriteOptions { message: context.message()?, ..WriteOptions::default() };
     let rollback = RollbackPrefix { namespace, prefix, to, unchanged_since: base, guard: None };
     match Box::pin(context.service.rollback_prefix(&context.caller, rollback, options)).await {
         Err(ServiceError::Rejected(why)) if matches!(*why, Rejection::PrefixChanged { .. }) => {

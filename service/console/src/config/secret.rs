@@ -27,11 +27,17 @@ impl Masked {
 
     /// Returns the URL of this page with its secrets, if it masks this key.
     pub(crate) fn reveal_href(&self, context: &Context, key: &str) -> Option<String> {
+        self.covers(key).then(|| Self::href(context))
+    }
+
+    /// Returns the URL of this page with its secrets.
+    pub(crate) fn href(context: &Context) -> String {
         let separator = if context.page.contains('?') { '&' } else { '?' };
-        self.0
-            .iter()
-            .any(|prefix| key.starts_with(prefix))
-            .then(|| format!("{}{separator}reveal=1", context.page))
+        format!("{}{separator}reveal=1", context.page)
+    }
+
+    pub(crate) fn covers(&self, key: &str) -> bool {
+        self.0.iter().any(|prefix| key.starts_with(prefix))
     }
 
     pub(crate) async fn diff(

@@ -97,6 +97,11 @@ impl Diff {
         Ok(diff)
     }
 
+    /// Compares two documents.
+    pub(crate) async fn of_texts(context: &Context, old: &str, new: &str) -> Result<Self> {
+        Self::of(context, Some((old.as_bytes(), "")), Some((new.as_bytes(), ""))).await
+    }
+
     /// Tells only the kind of a change.
     pub(crate) fn masked(old: Contents<'_>, new: Contents<'_>, reveal_href: String) -> Self {
         let text = match (old, new) {

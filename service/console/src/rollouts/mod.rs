@@ -11,7 +11,7 @@ use axum::response::Redirect;
 use holdfast_api::releases::{Release, ReleaseStatus};
 use holdfast_core::access::{Need, Resource, Verb};
 use holdfast_core::domain::{ReleaseAction, ReleaseCommand, RolloutAction};
-use holdfast_node::service::{GetReleaseStatus, ListReleases};
+use holdfast_node::service::{GetReleaseStatus, ListReleases, RolloutSettings};
 
 use crate::context::{Context, PAGE_ROWS, WithContext};
 use crate::error::{ConsoleError, Result};
@@ -86,10 +86,10 @@ async fn may(context: &Context, verb: Verb) -> Result<bool> {
     Ok(context.may(Need::prefix(&context.namespace()?, verb, Resource::Keys, context.prefix()?)).await)
 }
 
-async fn change(context: &Context, action: ReleaseAction, deadline_ms: Option<u64>) -> Result<Release> {
+async fn change(context: &Context, action: ReleaseAction, settings: RolloutSettings) -> Result<Release> {
     let command =
         ReleaseCommand { namespace: context.namespace()?, prefix: context.prefix()?.to_owned(), action };
-    Ok(Box::pin(context.service.change_releases(&context.caller, command, deadline_ms, None)).await?.value)
+    Ok(Box::pin(context.service.change_releases(&context.caller, command, settings, None)).await?.value)
 }
 
 /// Keeps the rows of the page that the parameter `skip` selects, and returns the links to other pages.
@@ -122,8 +122,14 @@ pub(crate) async fn show(Extension(context): WithContext) -> Result<Screen> {
     ))
 }
 
-/// Promotes or aborts the rollout.
+/// Continues, promotes or aborts the rollout.
 pub(crate) async fn end(Extension(context): WithContext) -> Result<Redirect> {
+    if !context.get("continue").is_empty() {
+        let prefix = context.prefix()?.to_owned();
+        Box::pin(context.service.continue_rollout(&context.caller, context.namespace()?, prefix, None))
+            .await?;
+        return Ok(Redirect::to(&href(&context, context.prefix()?)));
+    }
     let action = match context.get("promote") {
         "" => {
             RolloutAction::Abort { seen: None, reason: format!("aborted by {}", context.caller.requester()) }
@@ -137,6 +143,6 @@ pub(crate) async fn end(Extension(context): WithContext) -> Result<Redirect> {
             )));
         }
     };
-    change(&context, ReleaseAction::Rollout(action), None).await?;
+    change(&context, ReleaseAction::Rollout(action), RolloutSettings::default()).await?;
     Ok(Redirect::to(&href(&context, context.prefix()?)))
 }

@@ -6,11 +6,12 @@ use axum::response::Redirect;
 use holdfast_api::duration;
 use holdfast_api::releases::{self as api, Release, ReleaseStatus};
 use holdfast_core::access::Verb;
-use holdfast_core::domain::{ReleaseAction, RolloutAction, RolloutStep};
+use holdfast_core::domain::{ReleaseAction, RolloutAction, RolloutOptions, RolloutStep};
 use holdfast_core::limits;
-use holdfast_node::service::{ConfigState, default_pause_ms};
+use holdfast_node::service::{ConfigState, RolloutSettings, default_pause_ms};
 
-use super::changes::{self, ChangeRow};
+use super::changes::{self, ChangeRow, Changes};
+use crate::config::value::Diff;
 use crate::context::{Context, WithContext};
 use crate::error::{ConsoleError, Result};
 use crate::format::Link;
@@ -25,6 +26,7 @@ struct PublishPage<'a> {
     merged_href: String,
     count: usize,
     changed_layers: Option<String>,
+    document: Option<Diff>,
     rows: Vec<ChangeRow>,
     pager: Vec<Link>,
     is_current: bool,
@@ -42,9 +44,12 @@ pub(crate) async fn show(Extension(context): WithContext) -> Result<Screen> {
     let status = super::read_status(&context).await?;
     let release = super::named_release(&context, &status)?;
     let target = ConfigState::Release(release.name.clone());
-    let changes = changes::read(&context, &status.prefix, status.current.as_deref(), target).await?.value;
+    let changes =
+        changes::read(&context, &status.prefix, status.current.as_deref(), target.clone()).await?.value;
     let count = changes.len();
-    let (rows, pager) = changes::rows(&context, "publish", changes).await?;
+    let states = (status.current.as_deref(), target);
+    let Changes { document, rows, pager } =
+        changes::describe(&context, "publish", &status, states, changes).await?;
     let page = PublishPage {
         back: super::back(&context, &status.prefix),
         status: &status,
@@ -52,6 +57,7 @@ pub(crate) async fn show(Extension(context): WithContext) -> Result<Screen> {
         merged_href: context.url("merged", &[("prefix", &status.prefix), ("release", &release.name)]),
         count,
         changed_layers: changes::of_layers(&status, status.current.as_deref(), &release.prefixes),
+        document,
         rows,
         pager,
         is_current: status.current.as_ref() == Some(&release.name),
@@ -83,7 +89,11 @@ pub(crate) async fn submit(Extension(context): WithContext) -> Result<Redirect> 
     } else {
         RolloutAction::Rollback { release }
     };
-    super::change(&context, ReleaseAction::Rollout(action), deadline_ms).await?;
+    let options = RolloutOptions {
+        tolerance_percent: tolerance(&context)?,
+        is_manual: !context.get("manual").is_empty(),
+    };
+    super::change(&context, ReleaseAction::Rollout(action), RolloutSettings { deadline_ms, options }).await?;
     Ok(Redirect::to(&super::href(&context, &status.prefix)))
 }
 
@@ -104,6 +114,13 @@ fn steps(context: &Context) -> Result<Vec<RolloutStep>> {
     text.split_whitespace()
         .map(|text| step(text.strip_suffix("%,").map_or(text, |_| text.trim_end_matches(','))))
         .collect()
+}
+
+fn tolerance(context: &Context) -> Result<Option<u8>> {
+    let parse = |text: &str| text.trim_end_matches('%').trim().parse().ok().filter(|percent| *percent < 100);
+    let invalid = || ConsoleError::invalid("The tolerance must be a share from 0% to 99%.");
+    let text = Some(context.get("tolerance").trim()).filter(|text| !text.is_empty());
+    text.map(|text| parse(text).ok_or_else(invalid)).transpose()
 }
 
 fn millis(context: &Context, field: &str, max: u64) -> Result<Option<u64>> {

@@ -11,7 +11,8 @@ use holdfast_core::domain::{BatchValue, KeyDiff, NewRelease, ReleaseAction, Writ
 use holdfast_core::{ClaimId, limits};
 use holdfast_node::service::{ConfigState, ListReleases, Revised, WriteOptions};
 
-use super::changes::{self, ChangeRow};
+use super::changes::{self, ChangeRow, Changes};
+use crate::config::value::Diff;
 use crate::context::{Context, WithContext};
 use crate::error::{ConsoleError, Result};
 use crate::format::{Link, digest};
@@ -33,6 +34,7 @@ struct UnreleasedPage<'a> {
     /// The number of changes that discarding all would undo.
     own_count: usize,
     changed_layers: Option<String>,
+    document: Option<Diff>,
     rows: Vec<ChangeRow>,
     pager: Vec<Link>,
     reviewed: String,
@@ -146,7 +148,9 @@ pub(crate) async fn show(Extension(context): WithContext) -> Result<Screen> {
     let count = edits.len();
     let own_count = edits.iter().filter(|change| is_own(change, &layers)).count();
     let reviewed = fingerprint(&edits);
-    let (rows, pager) = changes::rows(&context, "unreleased", edits).await?;
+    let states = (baseline(&status), ConfigState::Keys(layers.clone()));
+    let Changes { document, rows, pager } =
+        changes::describe(&context, "unreleased", &status, states, edits).await?;
     let page = UnreleasedPage {
         back: super::back(&context, &status.prefix),
         namespace: context.namespace()?.into(),
@@ -157,6 +161,7 @@ pub(crate) async fn show(Extension(context): WithContext) -> Result<Screen> {
         count,
         own_count,
         changed_layers: changes::of_layers(&status, baseline(&status), &layers),
+        document,
         rows,
         pager,
         reviewed,
@@ -195,7 +200,7 @@ async fn create(context: &Context, mut base: Vec<String>) -> Result<Redirect> {
     }
     let message = context.line("message", limits::MESSAGE_BYTES_MAX)?;
     let action = ReleaseAction::Create(NewRelease { base, name, message, caller: None, keep: None });
-    let release = super::change(context, action, None).await?;
+    let release = super::change(context, action, Default::default()).await?;
     Ok(Redirect::to(&context.url("publish", &[("prefix", context.prefix()?), ("release", &release.name)])))
 }
 

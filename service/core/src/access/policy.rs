@@ -71,9 +71,10 @@ impl<'a> Grant<'a> {
                     self.rules_in(namespace).iter().any(|rule| rule.allows(*verb, Resource::Locks))
                 }
                 Need::Namespace(namespace) => !self.rules_in(namespace).is_empty(),
-                Need::Session => {
-                    self.rules.iter().any(|rule| !matches!(rule.verb, Verb::Read | Verb::Publish))
-                }
+                Need::Session => self
+                    .rules
+                    .iter()
+                    .any(|rule| !matches!(rule.verb, Verb::Read | Verb::Publish | Verb::Report)),
                 Need::Monitor => self.role == MONITOR,
                 Need::Backup => self.role == BACKUP,
                 Need::Admin => false,
@@ -175,6 +176,26 @@ impl Policy {
         grants.flat_map(|grant| grant.rules_in(namespace)).any(|rule| {
             rule.allows(Verb::Read, Resource::Keys) && (rule.name.covers(&under) || under.covers(&rule.name))
         })
+    }
+
+    /// Returns whether a reader's reports count in the rollouts of a prefix. All do, until a binding gives the verb `report` there.
+    #[must_use]
+    pub fn counts_reports(&self, requester: &Requester, namespace: &NamespaceName, prefix: &str) -> bool {
+        let Some(principal) = requester.principal().filter(|_| requester.is_enforced) else { return true };
+        let wanted = NamePattern::Prefix(prefix.to_owned());
+        let reports = |rule: &Rule| rule.verb == Verb::Report && rule.name.covers(&wanted);
+        let is_bound = |role: &str| {
+            self.records(Kind::Binding).any(|stored| {
+                matches!(&stored.record.spec, Spec::Binding(binding)
+                    if binding.role == role && binding.namespace.as_ref().is_none_or(|own| own == namespace))
+            })
+        };
+        let is_restricted = self.records(Kind::Role).any(|StoredRecord { record, .. }| {
+            matches!(&record.spec, Spec::Role(role) if role.rules.iter().any(reports))
+                && is_bound(record.name.as_str())
+        });
+        let need = Need::prefix(namespace, Verb::Report, Resource::Keys, prefix);
+        !is_restricted || self.granted_by(principal, &need).is_some()
     }
 
     /// Checks the requester's credential. Returns its principal, or `None` for the admin token.

@@ -71,6 +71,8 @@ word_enum!(
         Break = "break",
         /// Create and roll out releases of keys. It includes only `read`.
         Publish = "publish",
+        /// Take part in rollouts as a consumer, where any role has this verb. It includes only `read`.
+        Report = "report",
     }
 );
 
@@ -80,7 +82,7 @@ impl Resource {
     pub const fn has(self, verb: Verb) -> bool {
         match verb {
             Verb::Read => true,
-            Verb::Write | Verb::Publish => matches!(self, Self::Keys),
+            Verb::Write | Verb::Publish | Verb::Report => matches!(self, Self::Keys),
             Verb::Acquire | Verb::Break => !matches!(self, Self::Keys),
         }
     }
@@ -138,10 +140,11 @@ impl Rule {
 
     /// Returns whether the rule allows `verb` on any name of `resource`.
     pub(super) fn allows(&self, verb: Verb, resource: Resource) -> bool {
-        self.resource == resource
-            && verb <= self.verb
-            && resource.has(verb)
-            && (self.verb, verb) != (Verb::Publish, Verb::Write)
+        let is_included = match self.verb {
+            Verb::Publish | Verb::Report => verb == self.verb || verb == Verb::Read,
+            Verb::Read | Verb::Write | Verb::Acquire | Verb::Break => verb <= self.verb,
+        };
+        self.resource == resource && resource.has(verb) && is_included
     }
 
     /// Checks that the rule can match something.

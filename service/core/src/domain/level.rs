@@ -154,6 +154,10 @@ impl Record {
 
     /// Returns the level that the cluster must have before the policy has this record.
     pub(crate) fn level(&self) -> Level {
+        if matches!(&self.spec, Spec::Role(role) if role.rules.iter().any(|rule| rule.verb == crate::access::Verb::Report))
+        {
+            return Level::SUCCESSION;
+        }
         if self.error_below_level_5().is_some() {
             return Level::HOLDS;
         }

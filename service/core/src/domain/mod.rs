@@ -61,7 +61,8 @@ pub use event::{Change, Event};
 pub use history::{
     Author, Cohort, Compactor, DueVersions, Erase, EraseCursor, Erased, HistoryCommand, NewRelease, Release,
     ReleaseAction, ReleaseCommand, ReleaseRejection, Releases, Retention, RetentionRules, Rollout,
-    RolloutAction, RolloutEvent, RolloutEventKind, RolloutProgress, RolloutStep, Trim, Withdrawal,
+    RolloutAction, RolloutEvent, RolloutEventKind, RolloutOptions, RolloutProgress, RolloutStep, Trim,
+    Withdrawal,
 };
 pub use key_write::{KEY_ROWS_MAX, WriteCost};
 pub use keys::note::ChangeNote;

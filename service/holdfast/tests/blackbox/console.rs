@@ -70,7 +70,7 @@ async fn people_sign_in_at_a_provider_and_publish_in_chromium() -> Result<()> {
         "provider": {"ca": ca.pem(), "cert": server.cert_pem, "key": server.key_pem, "secret": SECRET},
         "is_full": soak::amount(false, true),
     });
-    run_scenarios("publishing.py", 4, &setup).await
+    run_scenarios("publishing.py", 6, &setup).await
 }
 
 async fn run_scenarios(file: &str, count: usize, setup: &Value) -> Result<()> {

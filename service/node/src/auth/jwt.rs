@@ -88,9 +88,7 @@ impl<'a> Jwt<'a> {
 
     /// Returns the strings of a claim that is one string or a list. Dots in the name may lead into nested objects.
     pub(super) fn texts(&self, name: &str) -> impl Iterator<Item = &str> {
-        let claim = find_claim(&self.claims, name);
-        let values = claim.map(|claim| claim.as_array().map_or(std::slice::from_ref(claim), Vec::as_slice));
-        values.into_iter().flatten().filter_map(Value::as_str)
+        texts(&self.claims, name)
     }
 
     /// Returns a required claim that is a time, in Unix milliseconds.
@@ -100,6 +98,16 @@ impl<'a> Jwt<'a> {
             seconds.filter(|seconds| (0.0..=UNIX_SECONDS_MAX).contains(seconds)).ok_or(InvalidClaim(name))?;
         Ok(crate::auth::millis(std::time::Duration::from_secs_f64(seconds)))
     }
+}
+
+/// Returns the texts of a claim that is one, or a list.
+pub(super) fn texts<'c>(
+    claims: &'c Map<String, Value>,
+    name: &str,
+) -> impl Iterator<Item = &'c str> + use<'c> {
+    let values = find_claim(claims, name)
+        .map(|claim| claim.as_array().map_or(std::slice::from_ref(claim), Vec::as_slice));
+    values.into_iter().flatten().filter_map(Value::as_str)
 }
 
 /// Returns the best name for a person among some claims.

@@ -6,23 +6,26 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::ErrorKind;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use holdfast_api::text;
-use holdfast_core::access::Issuer;
+use holdfast_core::access::{Issuer, Principal};
 use parking_lot::Mutex;
 use reqwest::header::{ACCEPT, CONTENT_TYPE};
 use reqwest::{Client, Url};
 use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
 use sha2::{Digest as _, Sha256};
 use tokio::sync::{OnceCell, Semaphore};
 use tokio::time::Instant;
 
 use super::fetch::{self, FetchError};
 use super::jwt::{self, Jwt};
-use crate::service::Service;
+use super::provider_session::{ProviderSession, SESSION_MS_MAX, settings_of};
+use super::{Credentials, millis, now_ms, verify};
+use crate::service::{Service, ServiceError};
 
 /// The time for which the result of a discovery is used. Any client can begin a sign-in, so failures are kept too.
 const DISCOVERY_PERIOD: Duration = Duration::from_secs(10);
@@ -58,6 +61,8 @@ struct Provider {
     userinfo: Option<Url>,
     /// Whether it takes a client secret in a header, which is the default, or only in the form.
     has_basic: bool,
+    /// Whether it has the scope `groups`, without which it leaves them out.
+    has_groups_scope: bool,
 }
 
 struct Discovery {
@@ -83,12 +88,17 @@ impl Service {
     /// # Errors
     /// The cause, for that person.
     pub async fn authorization_url(&self, attempt: &SignInAttempt) -> Result<String, String> {
-        let Provider { issuer, mut authorization, .. } = self.provider(&attempt.issuer).await?;
+        let Provider { issuer, mut authorization, has_groups_scope, .. } =
+            self.provider(&attempt.issuer).await?;
+        let mut scope = self.config.access.sign_in.scope.clone();
+        if has_groups_scope && issuer.groups_claim.is_some() && !scope.split(' ').any(|it| it == "groups") {
+            scope.push_str(" groups");
+        }
         authorization.query_pairs_mut().extend_pairs([
             ("response_type", "code"),
             ("client_id", &issuer.audience),
             ("redirect_uri", &attempt.redirect_uri),
-            ("scope", &self.config.access.sign_in.scope),
+            ("scope", &scope),
             ("state", &attempt.state),
             ("nonce", &attempt.nonce),
             ("code_challenge", &URL_SAFE_NO_PAD.encode(Sha256::digest(&attempt.verifier))),
@@ -97,8 +107,7 @@ impl Service {
         Ok(authorization.into())
     }
 
-    /// Exchanges a code for an ID token, whose signature the caller must still check. `responder` is the issuer that the code
-    /// says it is from (RFC 9207). Also returns the person's name if only the userinfo endpoint has it.
+    /// Exchanges a code for the person's identity. `responder` is the issuer that the code says it is from (RFC 9207).
     ///
     /// # Errors
     /// The cause, for the person who signs in.
@@ -107,26 +116,51 @@ impl Service {
         attempt: &SignInAttempt,
         code: &str,
         responder: Option<&str>,
-    ) -> Result<(String, Option<String>), String> {
+    ) -> Result<ProviderSession, String> {
+        let url = self.provider(&attempt.issuer).await?.issuer.url;
+        if responder.is_some_and(|responder| responder != url) {
+            return Err("the response is from another issuer".to_owned());
+        }
+        let grant = [
+            ("grant_type", "authorization_code"),
+            ("code", code),
+            ("redirect_uri", &attempt.redirect_uri),
+            ("code_verifier", &attempt.verifier),
+        ];
+        self.request_identity(&attempt.issuer, &grant, Some(&attempt.nonce)).await
+    }
+
+    /// Asks the issuer again for a person whose ID token has expired, so that its present groups count.
+    pub(super) async fn refresh_sign_in(&self, old: &ProviderSession) -> Result<ProviderSession, String> {
+        let token = old.refresh_token.as_deref().ok_or("the ID token has expired")?;
+        let grant = [("grant_type", "refresh_token"), ("refresh_token", token)];
+        let mut new = self.request_identity(&old.issuer.0, &grant, None).await?;
+        if new.principal.subject != old.principal.subject {
+            return Err("the provider has refreshed the token of another person".to_owned());
+        }
+        // A revocation applies to all that was issued before it, which includes the refresh token.
+        new.principal.issued_ms = old.principal.issued_ms;
+        new.ends_ms = old.ends_ms;
+        new.refresh_token = new.refresh_token.or_else(|| old.refresh_token.clone());
+        Ok(new)
+    }
+
+    async fn request_identity(
+        &self,
+        name: &str,
+        grant: &[(&str, &str)],
+        nonce: Option<&str>,
+    ) -> Result<ProviderSession, String> {
         let _permit = self
             .auth
             .sign_ins
             .redemptions
             .try_acquire()
             .map_err(|_| "too many are in progress; try again")?;
-        let Provider { issuer, client, token: url, userinfo, has_basic, .. } =
-            self.provider(&attempt.issuer).await?;
-        if responder.is_some_and(|responder| responder != issuer.url) {
-            return Err("the response is from another issuer".to_owned());
-        }
-        let secret = self.client_secret(&attempt.issuer)?;
+        let Provider { issuer, client, token: url, userinfo, has_basic, .. } = self.provider(name).await?;
+        let secret = self.client_secret(name)?;
         let mut request = client.post(url.clone()).header(ACCEPT, "application/json");
-        let mut fields = vec![
-            ("grant_type", "authorization_code"),
-            ("code", code),
-            ("redirect_uri", &attempt.redirect_uri),
-            ("code_verifier", &attempt.verifier),
-        ];
+        let mut fields = grant.to_vec();
         match secret.as_deref() {
             Some(secret) if has_basic => {
                 request = request.basic_auth(encoded(&issuer.audience), Some(encoded(secret)))
@@ -148,16 +182,48 @@ impl Service {
         let jwt = Jwt::parse(token.as_bytes()).map_err(|error| error.to_string())?;
         let is_for_client = jwt.texts("aud").any(|audience| audience == issuer.audience)
             && jwt.texts("azp").all(|client| client == issuer.audience);
-        if !is_for_client || jwt.text("iss") != Ok(&issuer.url) || jwt.text("nonce") != Ok(&attempt.nonce) {
+        let has_nonce = nonce.is_none_or(|nonce| jwt.text("nonce") == Ok(nonce));
+        if !is_for_client || jwt.text("iss") != Ok(&issuer.url) || !has_nonce {
             return Err("the ID token has another issuer, audience or nonce than this sign-in".to_owned());
         }
-        let name = match userinfo.zip(response["access_token"].as_str()) {
-            Some((url, access_token)) if jwt.person().is_none() => {
-                ask_name(&client, url, access_token, &jwt).await
+
+        let (mut principal, expires_ms) = self.verify_id_token(token).await?;
+        let groups_claim = issuer.groups_claim.as_deref().filter(|claim| jwt.texts(claim).next().is_none());
+        let claims = match userinfo.zip(response["access_token"].as_str()) {
+            Some((url, access_token)) if jwt.person().is_none() || groups_claim.is_some() => {
+                ask_userinfo(&client, url, access_token, &jwt).await.unwrap_or_default()
             }
-            _ => None,
+            _ => Map::new(),
         };
-        Ok((token.to_owned(), name))
+        if let Some(claim) = groups_claim {
+            principal.groups = verify::groups(&self.policy(), name, &claims, claim);
+        }
+        Ok(ProviderSession {
+            issuer: (name.to_owned(), settings_of(&issuer)),
+            principal,
+            name: jwt
+                .person()
+                .or_else(|| jwt::person(|claim| claims.get(claim)?.as_str()))
+                .map(str::to_owned),
+            expires_ms,
+            ends_ms: now_ms() + SESSION_MS_MAX,
+            refresh_token: response["refresh_token"].as_str().map(str::to_owned),
+        })
+    }
+
+    /// Authenticates a token like that of any request. Returns its principal, and the end of its validity.
+    async fn verify_id_token(&self, token: &str) -> Result<(Principal, u64), String> {
+        let credentials =
+            Credentials { bearer: Some(token.as_bytes()), certificate: None, is_tls: true, address: None };
+        let caller = Box::pin(self.authenticate(credentials, None)).await.map_err(|error| {
+            if let ServiceError::Unauthenticated(why) | ServiceError::NoLeader(why) = error {
+                why
+            } else {
+                format!("{error:?}")
+            }
+        })?;
+        let expires = caller.expires_at.and_then(|at| at.duration_since(UNIX_EPOCH).ok()).map(millis);
+        caller.requester.principal().cloned().zip(expires).ok_or_else(|| caller.ignored.unwrap_or_default())
     }
 
     async fn provider(&self, name: &str) -> Result<Provider, String> {
@@ -209,19 +275,27 @@ async fn discover(issuer: &Issuer) -> Result<Provider, FetchError> {
         authorization: fetch::endpoint(&document, "authorization_endpoint")?,
         token: fetch::endpoint(&document, "token_endpoint")?,
         userinfo: fetch::endpoint(&document, "userinfo_endpoint").ok(),
+        has_groups_scope: document["scopes_supported"]
+            .as_array()
+            .is_some_and(|all| all.iter().any(|it| it == "groups")),
         has_basic: methods.is_none_or(|methods| methods.iter().any(|method| method == "client_secret_basic")),
     })
 }
 
-/// The name is only for display, so a sign-in goes on without it.
-async fn ask_name(client: &Client, userinfo: Url, access_token: &str, id_token: &Jwt<'_>) -> Option<String> {
+/// Returns the claims that an ID token may leave out. A sign-in goes on without them.
+async fn ask_userinfo(
+    client: &Client,
+    userinfo: Url,
+    access_token: &str,
+    id_token: &Jwt<'_>,
+) -> Option<Map<String, Value>> {
     let request =
         client.post(userinfo.clone()).bearer_auth(access_token).header(reqwest::header::CONTENT_LENGTH, 0);
     let claims = fetch::post(request, userinfo.as_str()).await.ok()?;
     if claims["sub"] != id_token.text("sub").ok()? {
         return None;
     }
-    jwt::person(|claim| claims[claim].as_str()).map(str::to_owned)
+    claims.as_object().cloned()
 }
 
 fn encoded(text: &str) -> String {

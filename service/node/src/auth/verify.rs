@@ -9,10 +9,11 @@ use holdfast_core::access::{
 use holdfast_runtime::tls::ClientCertificate;
 use jiff::Timestamp;
 use parking_lot::Mutex;
+use serde_json::{Map, Value};
 
 use crate::auth::error::CredentialError::{self, InvalidClaim, InvalidJwt};
 use crate::auth::jwks::{is_accepted, keys_of};
-use crate::auth::jwt::Jwt;
+use crate::auth::jwt::{self, Jwt};
 use crate::auth::{TokenDigest, millis};
 use crate::config::AccessConfig;
 
@@ -220,7 +221,7 @@ impl Verifier<'_> {
             }
             KeySource::Oidc(issuer) => {
                 self.check_client(issuer, jwt)?;
-                let groups = groups_claim.map(|claim| self.groups(issuer, jwt.texts(claim)));
+                let groups = groups_claim.map(|claim| groups(self.policy, issuer, &jwt.claims, claim));
                 (format!("oidc:{issuer}/{name}"), groups.unwrap_or_default(), None)
             }
         };
@@ -284,17 +285,25 @@ impl Verifier<'_> {
             Err(CredentialError::WrongClient)
         }
     }
+}
 
-    /// Returns the groups that count, those with bindings first. The others fill the rest, because this node may not have
-    /// applied their binding yet.
-    fn groups<'n>(&self, issuer: &str, names: impl Iterator<Item = &'n str>) -> Vec<Subject> {
-        let mut groups: Vec<_> =
-            names.filter_map(|name| Subject::new(format!("group:{issuer}/{name}")).ok()).collect();
-        groups.sort_by_cached_key(|group| (!self.policy.has_bindings(group), group.clone()));
-        groups.dedup();
-        groups.truncate(GROUPS_MAX);
-        groups
-    }
+/// Returns the groups that count, those with bindings first. The others fill the rest, because this node may not have applied their
+/// binding yet.
+pub(super) fn groups(
+    policy: &Policy,
+    issuer: &str,
+    claims: &Map<String, Value>,
+    claim: &str,
+) -> Vec<Subject> {
+    // A person can enter any address, so one that the issuer has not checked grants nothing.
+    let is_unchecked = claim == "email" && claims.get("email_verified") == Some(&Value::Bool(false));
+    let names = jwt::texts(claims, claim).filter(|_| !is_unchecked);
+    let mut groups =
+        Vec::from_iter(names.filter_map(|name| Subject::new(format!("group:{issuer}/{name}")).ok()));
+    groups.sort_by_cached_key(|group| (!policy.has_bindings(group), group.clone()));
+    groups.dedup();
+    groups.truncate(GROUPS_MAX);
+    groups
 }
 
 /// Returns the end of a JWT's validity. A token that was valid when its issuer went down stays valid until the kubelet has had

@@ -16,7 +16,7 @@ pub(super) fn observe(registry: &mut Registry, service: &Service) {
         /// Number of rollouts whose last step has passed under this node as the leader since process start
         "rollouts_completed" => ended.completed.clone(),
         /// Number of releases that this node has withdrawn as the leader since process start. `cause` is `failure` (a consumer
-        /// reported one), `death` (a consumer went silent or kept restarting) or `deadline` (a step took too long)
+        /// reported one), `death` (too many consumers kept going or restarting) or `deadline` (a step took too long)
         "rollouts_withdrawn" => counters(["cause"], causes.map(|(cause, counter)| ([cause], counter.get()))),
     }
 }

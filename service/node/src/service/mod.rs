@@ -74,8 +74,8 @@ pub use self::browse::{
 pub use self::caller::{Caller, Relay, RelayTarget};
 pub use self::cluster::{AsJson, ClusterAdmin, MemberChange};
 pub use self::config_releases::{
-    ConfigState, Delivery, GetRelease, GetReleaseStatus, ListReleases, REPORT_WAIT_MS_MAX, default_pause_ms,
-    merge_layers,
+    ConfigState, Delivery, GetRelease, GetReleaseStatus, ListReleases, REPORT_WAIT_MS_MAX, RolloutSettings,
+    default_pause_ms, merge_layers,
 };
 pub(crate) use self::etcd::OwnWrites;
 pub use self::etcd::{EtcdMember, EtcdStatus, GetLease, LeaseInfo, ListEtcdLocks, ListLeases, WatchSlot};

@@ -167,9 +167,10 @@ fn command_action(command: &Command) -> (&'static str, AuditLevel) {
             {
                 ("withdraw-release", admin)
             }
-            ReleaseAction::Rollout(_) | ReleaseAction::Recorded { .. } | ReleaseAction::SetCohort { .. } => {
-                ("roll-out-release", admin)
-            }
+            ReleaseAction::Rollout(_)
+            | ReleaseAction::Recorded { .. }
+            | ReleaseAction::WithOptions { .. }
+            | ReleaseAction::SetCohort { .. } => ("roll-out-release", admin),
         },
         Command::Tree(tree) => match tree.action {
             TreeAction::Connect { .. } | TreeAction::Open { .. } => ("create-session", write),

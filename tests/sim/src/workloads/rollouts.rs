@@ -1,6 +1,7 @@
 //! Rollouts to a fleet of pods that are replaced meanwhile. A bad release makes them crash, hang or restart.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 use std::future::pending;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -42,6 +43,8 @@ struct Fleet<'a> {
     harm: Option<Harm>,
     /// Whether the rollout has been started, from when on each pod is replaced once.
     is_rolling: Cell<bool>,
+    /// The pods from before the rollout that have received its release.
+    reached: RefCell<BTreeSet<String>>,
 }
 
 /// Runs one rollout under whatever faults there are.
@@ -58,8 +61,13 @@ pub async fn check_rollouts_end(cluster: &'static Cluster) {
 }
 
 async fn run(client: &Client, harm: Option<Harm>) -> Option<ReleaseStatus> {
-    let fleet =
-        Fleet { client, prefix: format!("{}/", unique_id("fleet")), harm, is_rolling: Cell::new(false) };
+    let fleet = Fleet {
+        client,
+        prefix: format!("{}/", unique_id("fleet")),
+        harm,
+        is_rolling: Cell::new(false),
+        reached: RefCell::default(),
+    };
     let key = format!("{}mode", fleet.prefix);
     client.put_config(NAMESPACE, &key, r#"{"ok":true}"#, JSON, &WriteOptions::default()).await.ok()?;
     for name in ["old", "new"] {
@@ -81,9 +89,13 @@ async fn run(client: &Client, harm: Option<Harm>) -> Option<ReleaseStatus> {
 impl Fleet<'_> {
     async fn observe(&self) -> Option<ReleaseStatus> {
         sleep(secs(2)).await;
+        let listed = self.client.release_status(NAMESPACE, &self.prefix).await.ok()?.value.consumers.len();
+        let percent: usize = pick(&[25, 50]);
+        let is_manual = random_bool(0.2);
         let start = json!({
+            "manual": is_manual,
             "prefix": self.prefix,
-            "steps": [{ "percent": pick(&[25, 50]) }],
+            "steps": [{ "percent": percent }],
             "pause_ms": PAUSE.as_millis(),
             "deadline_ms": DEADLINE.as_millis(),
         });
@@ -105,6 +117,15 @@ impl Fleet<'_> {
                 "{:?} passed its first step: {status:?}",
                 self.harm
             );
+            // The leader must take a pod that it could not hear before the rollout for a new one.
+            let reached = self.reached.borrow().len();
+            let is_bounded = self.harm.is_none() || listed < PODS || reached <= PODS * percent / 100 + 1;
+            check!("rollout", is_bounded, "{:?} reached {reached} pods in a step of {percent}%", self.harm);
+            if status.rollout.as_ref().is_some_and(|rollout| rollout.awaits_continue) {
+                let go_on = request(json!({ "prefix": self.prefix, "action": "continue" }));
+                // The next round repeats it if necessary.
+                drop(self.client.change_rollout(NAMESPACE, &go_on).await);
+            }
             if status.rollout.is_none() {
                 Goal::GoodReleaseCompleted.reach_if(is_current);
                 Goal::BadReleaseWithdrawn.reach_if(self.harm.is_some());
@@ -127,6 +148,7 @@ impl Fleet<'_> {
     /// Runs the processes of one pod, until it is stopped in order.
     async fn run_until(&self, stop: impl Future<Output = ()>) {
         let name = unique_id("pod");
+        let is_elder = !self.is_rolling.get();
         let mut stop = std::pin::pin!(stop);
         loop {
             let is_hung = Arc::new(AtomicBool::new(false));
@@ -141,6 +163,7 @@ impl Fleet<'_> {
                 loop {
                     let Ok(config) = follower.next().await else { continue };
                     let harm = self.harm.filter(|_| config.release.as_deref() == Some("new"));
+                    self.reached.borrow_mut().extend(harm.filter(|_| is_elder).map(|_| name.clone()));
                     if !matches!(harm, Some(Harm::CrashAtOnce | Harm::HangInReload)) {
                         follower.applied(&config).await.expect("there is no cache");
                         sleep(random_ms(0..2_000)).await;

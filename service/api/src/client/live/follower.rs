@@ -19,8 +19,6 @@ use crate::watch::Change;
 const REPORT_PERIOD: Duration = Duration::from_secs(10);
 /// The pause after an error, the time between two health checks, and the time that a last report may take.
 const PAUSE: Duration = Duration::from_secs(1);
-/// The time for a last report during a rollout, where its loss counts as a death. It outlasts an election.
-const LEAVE_TIME: Duration = Duration::from_secs(5);
 /// The time after which the last good copy is used.
 const CACHE_DELAY: Duration = Duration::from_secs(2);
 /// The time for which further revisions are collected, so that a backlog is one change.
@@ -167,16 +165,13 @@ impl ConfigFollower {
         drop(self.shared.report.subscribe().wait_for(is_other).await);
     }
 
-    /// Stops following, sends a last report, and returns that. A consumer that is only dropped stays listed for 20 s, and
-    /// counts as dead in a rollout.
+    /// Stops following, sends a last report, and returns that. A consumer that is only dropped stays listed for 20 s.
     pub async fn finish(mut self) -> ConsumerReport {
         self.tasks.shutdown().await;
         self.shared.update(|report| report.leaving = !report.once && !report.failed);
         let report = self.shared.report.borrow().clone();
         let ConfigSource { client, namespace, .. } = &self.shared.source;
-        let is_confirmed = self.shared.last_good.lock().await.confirmed.is_some();
-        let is_tested = report.released && report.leaving && report.received != 0 && !is_confirmed;
-        let client = client.with_deadline(if is_tested { LEAVE_TIME } else { PAUSE });
+        let client = client.with_deadline(PAUSE);
         if (report.received != 0 || report.released)
             && let Ok(assigned) = client.report_consumer(namespace, &report).await
         {

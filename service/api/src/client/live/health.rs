@@ -6,7 +6,7 @@ use std::time::Duration;
 
 /// The time after which a check counts as failed.
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(5);
-/// The default number of failed checks that withdraw a release.
+/// The default number of failed checks after which a consumer has failed.
 pub(super) const HEALTH_FAILURES_DEFAULT: u32 = 5;
 
 type Check = Pin<Box<dyn Future<Output = Result<(), String>> + Send>>;

@@ -129,7 +129,7 @@ impl ConfigSource {
     }
 
     /// Judges the running program once a second while a rollout tests its release. A check has 5 s. Each failure starts the
-    /// pause again, and five withdraw the release. They are counted from the first pass on.
+    /// pause again, and after five this consumer has failed. They are counted from the first pass on.
     pub fn health<F, E>(mut self, check: impl Fn() -> F + Send + Sync + 'static) -> Self
     where
         F: Future<Output = Result<(), E>> + Send + 'static,
@@ -142,7 +142,7 @@ impl ConfigSource {
         self
     }
 
-    /// Changes the number of failed [health checks](Self::health) that withdraw a release.
+    /// Changes the number of failed [health checks](Self::health) after which this consumer has failed.
     pub fn health_failures(mut self, count: u32) -> Self {
         self.health_failures = count.max(1);
         self
@@ -247,8 +247,7 @@ impl<T> LiveConfig<T> {
         Arc::clone(&self.0.borrow())
     }
 
-    /// Stops following, for all clones, and tells the cluster that this consumer stops in order. Call it before the program
-    /// exits: during a rollout, an exit without it counts as a death.
+    /// Stops following, for all clones. Without this call, the cluster notices the end of the program after 20 s.
     pub async fn close(mut self) {
         self.1.notify_one();
         while self.0.changed().await.is_ok() {}

@@ -65,7 +65,8 @@ impl ConfigSnapshot {
                     let mut keys = replaced.get(other).cloned().unwrap_or_default();
                     let was_typed = is_typed(old) || keys.values().any(|is_retyped| *is_retyped);
                     keys.values_mut().for_each(|is_retyped| *is_retyped = false);
-                    keys.insert(old.key.clone(), other == name && was_typed && is_plain_text(item));
+                    let is_retyped = other == name && was_typed && is_plain_text(item);
+                    keys.insert(old.key.clone(), is_retyped && !adopt_type(item));
                     replaced_now.entry(name.clone()).or_default().append(&mut keys);
                     gone.push(other.to_owned());
                 }
@@ -123,8 +124,7 @@ impl ConfigSnapshot {
         let is_retyped = |name: &str| self.replaced.get(name).is_some_and(|keys| keys.values().any(|it| *it));
         let retyped = self.items.iter().filter(|(name, _)| is_retyped(name)).map(|(_, item)| {
             format!(
-                "{:?} is a string, but replaces a number, a boolean or a list; to keep the type, put it with the content type \
-                 application/json",
+                "{:?} is a string, but replaces a number, a boolean or a list; to keep the type, write it as JSON",
                 item.key
             )
         });
@@ -171,6 +171,17 @@ fn is_typed(item: &ConfigItem) -> bool {
     has_syntax
         && serde_json::from_slice::<serde_json::Value>(value)
             .is_ok_and(|it| !it.is_string() && !it.is_object() && !it.is_null())
+}
+
+/// Makes a string a number, a boolean or a list if it is spelled as one. Returns whether it is.
+fn adopt_type(item: &mut ConfigItem) -> bool {
+    let names = item.content_type.find("; names=").map_or("", |at| &item.content_type[at..]);
+    let typed = ConfigItem { content_type: format!("application/json{names}"), ..item.clone() };
+    let has_type = is_typed(&typed);
+    if has_type {
+        *item = typed;
+    }
+    has_type
 }
 
 fn is_plain_text(item: &ConfigItem) -> bool {

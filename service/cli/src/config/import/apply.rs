@@ -24,22 +24,22 @@ const TXN_BYTES_MAX: usize = limits::ENTRY_BYTES_MAX / 6;
 const BATCH_RETRIES_MAX: u32 = 5;
 
 /// The progress of an import.
-pub(super) struct ImportWriter<'a> {
-    pub(super) target: &'a ClientTarget,
-    pub(super) message: &'a str,
+pub(in crate::config) struct ImportWriter<'a> {
+    pub(in crate::config) target: &'a ClientTarget,
+    pub(in crate::config) message: &'a str,
     /// The prefix of all keys.
-    pub(super) scope: &'a str,
+    pub(in crate::config) scope: &'a str,
     /// The revision at which the remaining steps are known to be right.
-    pub(super) revision: u64,
+    pub(in crate::config) revision: u64,
     /// Whether to fail rather than use several revisions.
-    pub(super) is_atomic: bool,
+    pub(in crate::config) is_atomic: bool,
 }
 
 impl ImportWriter<'_> {
     /// Applies the steps and returns the revisions. Stops at the first failure, and undoes nothing.
     ///
     /// `replan` reads the store again, and returns its revision and the steps that are needed then.
-    pub(super) async fn apply(
+    pub(in crate::config) async fn apply(
         mut self,
         plan: &ImportPlan,
         replan: impl AsyncFn() -> Result<(u64, ImportPlan), Fatal>,
@@ -51,10 +51,13 @@ impl ImportWriter<'_> {
         let mut revisions = Vec::new();
         let mut retries = 0;
         let mut progress = ProgressLine::on_terminal();
+        let is_atomic = self.is_atomic;
         let stopped = |mut fatal: Fatal, done: usize| {
-            fatal.reason.push_str(&format!(
-                "\n  {done} of {total} changes were applied; run the import again to apply the rest"
-            ));
+            if !is_atomic {
+                fatal.reason.push_str(&format!(
+                    "\n  {done} of {total} changes were applied; run the import again to apply the rest"
+                ));
+            }
             fatal
         };
         let mut reason = format!(
@@ -70,7 +73,7 @@ impl ImportWriter<'_> {
             if self.is_atomic && steps.len() < total {
                 return Err(Fatal::new(
                     ExitReason::Refused,
-                    format!("cannot copy the keys as one revision, because {reason}; nothing was written"),
+                    format!("cannot write the keys as one revision, because {reason}; nothing was written"),
                 ));
             }
             let outcome = if uses_batches {
@@ -123,14 +126,20 @@ impl ImportWriter<'_> {
                 }
                 error = conflict();
             }
-            let what = format!("import keys into namespace {}", self.target.namespace);
+            let what = format!(
+                "{} keys into namespace {}",
+                if is_atomic { "write" } else { "import" },
+                self.target.namespace
+            );
             return Err(stopped(self.target.failed(&what, &error), done));
         }
         Ok(revisions)
     }
 
     async fn batch(&self, client: &Client, steps: &[ImportStep]) -> Result<u64, ClientError> {
-        let prefix = Some(self.scope.to_owned());
+        // Only writes near its own keys make it start again.
+        let shared = super::common_prefix(steps.iter().map(ImportStep::key));
+        let prefix = Some(if shared.len() > self.scope.len() { shared } else { self.scope }.to_owned());
         let unchanged_since = Some(self.revision);
         let mut request = BatchRequest { prefix, unchanged_since, ..BatchRequest::default() };
         for step in steps {
@@ -207,7 +216,7 @@ fn txn_put(item: &ConfigItem) -> TxnPut {
 }
 
 /// Returns how many of the steps fit one batch.
-pub(super) fn batch_size(steps: &[ImportStep]) -> usize {
+pub(in crate::config) fn batch_size(steps: &[ImportStep]) -> usize {
     fitting(steps, limits::BATCH_KEYS_MAX, limits::BATCH_BYTES_MAX)
 }
 

@@ -4,8 +4,8 @@
 //!   read and validate ──▶ compare with the existing keys ──▶ plan ──▶ write, unless the keys have changed since
 //! ```
 
-mod apply;
-mod plan;
+pub(super) mod apply;
+pub(super) mod plan;
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -19,7 +19,6 @@ use holdfast_runtime::exit::{ExitReason, Fatal};
 use serde::Serialize;
 use similar::TextDiff;
 
-use crate::config::formats::{self, Fidelity, Input, InputError, InputFormat, Profile, ReadOptions};
 use crate::config::import::apply::ImportWriter;
 use crate::config::import::plan::{EphemeralPolicy, ImportPlan, ImportStep};
 use crate::config::item::{cannot_read, list_all};
@@ -27,6 +26,7 @@ use crate::config::secret::{MASK, ShowSecrets};
 use crate::config::{AnyKeyArg, MessageArg};
 use crate::target::ClientTarget;
 use crate::{names, output};
+use holdfast_formats::{self as formats, Fidelity, Input, InputError, InputFormat, Profile, ReadOptions};
 
 /// The time after which the diff of one value may be longer than necessary.
 const DIFF_TIMEOUT: Duration = Duration::from_millis(200);
@@ -49,6 +49,9 @@ pub(super) struct ImportArgs {
     /// Delete the keys under --prefix, or under the exported prefix, that are not in the input
     #[arg(long)]
     prune: bool,
+    /// Fail if the changes cannot be written as one revision, instead of using several
+    #[arg(long)]
+    atomic: bool,
     #[command(flatten)]
     any: AnyKeyArg,
     #[command(flatten)]
@@ -99,7 +102,9 @@ struct Transfer<'a> {
     prefixes: Vec<&'a str>,
     prune: bool,
     ephemeral: EphemeralPolicy,
-    /// For a promotion, which is one revision or fails: the prefix that the keys come from.
+    /// Whether it fails unless it is one revision.
+    is_atomic: bool,
+    /// For a promotion: the prefix that the keys come from.
     origin: Option<&'a str>,
 }
 
@@ -130,7 +135,14 @@ pub(super) async fn import(args: ImportArgs, target: &ClientTarget) -> Result<()
         .unwrap_or_else(|| common_prefix(input.items.iter().map(|item| &*item.key)));
     let prefixes = args.profile.iter().filter_map(|profile| profile.prefix.as_deref()).chain([own]).collect();
     transfer(
-        Transfer { input: &input, prefixes, prune: args.prune, ephemeral: args.ephemeral, origin: None },
+        Transfer {
+            input: &input,
+            prefixes,
+            prune: args.prune,
+            ephemeral: args.ephemeral,
+            is_atomic: args.atomic,
+            origin: None,
+        },
         &args.write,
         target,
     )
@@ -153,13 +165,14 @@ pub(super) async fn promote(
         .into_iter()
         .map(|(name, item)| ConfigItem { key: format!("{to}{name}"), managed_by: None, ..item })
         .collect();
-    let input = Input { items, scope: None, fidelity: Fidelity::MediaTypes, notices: Vec::new() };
+    let input = Input::of(items, Fidelity::MediaTypes);
     transfer(
         Transfer {
             input: &input,
             prefixes: vec![&to],
             prune,
             ephemeral: EphemeralPolicy::Skip,
+            is_atomic: true,
             origin: Some(&from),
         },
         &write,
@@ -169,11 +182,12 @@ pub(super) async fn promote(
 }
 
 async fn transfer(
-    Transfer { input, prefixes, prune, ephemeral, origin }: Transfer<'_>,
+    Transfer { input, prefixes, prune, ephemeral, is_atomic, origin }: Transfer<'_>,
     args: &WriteArgs,
     target: &ClientTarget,
 ) -> Result<(), Fatal> {
     let scope = if let [only] = prefixes[..] { only } else { common_prefix(prefixes.iter().copied()) };
+    let folder = &scope[..scope.rfind('/').map_or(0, |slash| slash + 1)];
     let compare = async || {
         let mut present = Vec::new();
         let mut at_revision = None;
@@ -185,7 +199,12 @@ async fn transfer(
             at_revision = Some(list.revision);
             present.extend(list.items);
         }
-        Ok((at_revision.unwrap_or_default(), plan::plan(input, present, prune, ephemeral)))
+        let nested =
+            input.has_dotted_names.then(|| Input::of(input.items_over(folder, &present), input.fidelity));
+        Ok((
+            at_revision.unwrap_or_default(),
+            plan::plan(nested.as_ref().unwrap_or(input), present, prune, ephemeral),
+        ))
     };
     let (revision, plan) = compare().await?;
     let changes: Vec<_> = plan.steps.iter().map(|step| (step.key(), step.item())).collect();
@@ -214,7 +233,9 @@ async fn transfer(
         }
         let secrets = args.secrets.masked(target).await?;
         let is_secret = |key: &str| {
-            secrets.cover(key) || origin.is_some_and(|origin| secrets.cover(&key.replacen(scope, origin, 1)))
+            secrets.cover(key)
+                || input.secrets.iter().any(|mark| key.starts_with(mark))
+                || origin.is_some_and(|origin| secrets.cover(&key.replacen(scope, origin, 1)))
         };
         return output::result(target.output, &report, |report| {
             output::line(&(describe(&plan, is_secret) + &summary(report)))
@@ -223,12 +244,13 @@ async fn transfer(
     if let Some(origin) = origin {
         super::secret::copy_marks(target, origin, scope).await?;
     }
+    super::secret::add_marks(target, input.secrets.clone()).await?;
     let writer = ImportWriter {
         target,
         message: args.message.message.as_deref().unwrap_or_default(),
         scope,
         revision,
-        is_atomic: origin.is_some(),
+        is_atomic,
     };
     report.revisions = Box::pin(writer.apply(&plan, compare)).await?;
     output::result(target.output, &report, |report| {
@@ -258,7 +280,7 @@ fn read(args: &ImportArgs) -> Result<Input, Fatal> {
         any_key: args.any.any_key,
         profiles: &args.profile,
     };
-    let input = match formats::read(&args.path, options) {
+    let input = match formats::read(&args.path, output::stdin().lock(), options) {
         Ok(input) => input,
         Err(InputError::Text(TextError::Io(error))) => return Err(cannot_read(&path, &error)),
         Err(InputError::Text(error @ TextError::TooLarge(_))) => {
@@ -279,7 +301,7 @@ fn read(args: &ImportArgs) -> Result<Input, Fatal> {
 }
 
 /// Returns the longest prefix of all keys.
-fn common_prefix<'a>(keys: impl Iterator<Item = &'a str> + Clone) -> &'a str {
+pub(super) fn common_prefix<'a>(keys: impl Iterator<Item = &'a str> + Clone) -> &'a str {
     let (Some(first), Some(last)) = (keys.clone().min(), keys.max()) else { return "" };
     let shared = first.chars().zip(last.chars());
     let shared = shared.take_while(|(one, other)| one == other && *one != holdfast_types::ConfigKey::ESCAPE);

@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use clap::ValueEnum;
 use holdfast_api::config::ConfigItem;
 
-use crate::config::formats::Input;
+use holdfast_formats::Input;
 
 /// The handling of keys that belonged to a session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub(super) enum EphemeralPolicy {
+pub(in crate::config) enum EphemeralPolicy {
     /// Do not import them
     Skip,
     /// Import them as permanent keys
@@ -18,7 +18,7 @@ pub(super) enum EphemeralPolicy {
 
 /// One write.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum ImportStep {
+pub(in crate::config) enum ImportStep {
     Create(ConfigItem),
     /// The new item, and the `mod_revision` of the existing one.
     Update(ConfigItem, u64),
@@ -29,7 +29,7 @@ pub(super) enum ImportStep {
 }
 
 impl ImportStep {
-    pub(super) fn key(&self) -> &str {
+    pub(in crate::config) fn key(&self) -> &str {
         match self {
             Self::Create(item) | Self::Update(item, _) => &item.key,
             Self::Delete { key, .. } => key,
@@ -37,7 +37,7 @@ impl ImportStep {
     }
 
     /// Returns the item to write.
-    pub(super) const fn item(&self) -> Option<&ConfigItem> {
+    pub(in crate::config) const fn item(&self) -> Option<&ConfigItem> {
         match self {
             Self::Create(item) | Self::Update(item, _) => Some(item),
             Self::Delete { .. } => None,
@@ -45,7 +45,7 @@ impl ImportStep {
     }
 
     /// Returns the `mod_revision` that the key must have, which is 0 if it must not exist.
-    pub(super) const fn revision(&self) -> u64 {
+    pub(in crate::config) const fn revision(&self) -> u64 {
         match self {
             Self::Create(_) => 0,
             Self::Update(_, revision) | Self::Delete { revision, .. } => *revision,
@@ -55,19 +55,19 @@ impl ImportStep {
 
 /// The changes that an import will make.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct ImportPlan {
-    pub(super) steps: Vec<ImportStep>,
+pub(in crate::config) struct ImportPlan {
+    pub(in crate::config) steps: Vec<ImportStep>,
     /// The value that each update replaces, in the order of the steps.
-    pub(super) previous: Vec<Vec<u8>>,
+    pub(in crate::config) previous: Vec<Vec<u8>>,
     /// The keys that need no write, each with its `mod_revision`.
-    pub(super) unchanged: Vec<(String, u64)>,
+    pub(in crate::config) unchanged: Vec<(String, u64)>,
     /// Ephemeral keys in the file, which are not imported.
-    pub(super) skipped: Vec<String>,
+    pub(in crate::config) skipped: Vec<String>,
     /// Existing ephemeral keys that are not in the file, which are not pruned.
-    pub(super) spared: Vec<String>,
+    pub(in crate::config) spared: Vec<String>,
 }
 
-pub(super) fn plan(
+pub(in crate::config) fn plan(
     input: &Input,
     present: Vec<ConfigItem>,
     prune: bool,
@@ -110,11 +110,11 @@ pub(super) fn plan(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::formats::Fidelity;
     use crate::config::import::{report, summary};
+    use holdfast_formats::Fidelity;
 
     fn input(items: Vec<ConfigItem>) -> Input {
-        Input { items, scope: None, fidelity: Fidelity::Metadata, notices: Vec::new() }
+        Input::of(items, Fidelity::Metadata)
     }
 
     fn item(key: &str, value: &str) -> ConfigItem {

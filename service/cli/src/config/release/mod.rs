@@ -10,6 +10,7 @@ use holdfast_api::client::{ClientError, ConfigSnapshot};
 use holdfast_api::releases::{Release, ReleaseRequest, RolloutAction, RolloutRequest, RolloutStep};
 use holdfast_api::terminal::printable;
 use holdfast_api::{ErrorCode, Problem, duration};
+use holdfast_formats::document::DocumentFormat;
 use holdfast_runtime::exit::{ExitReason, Fatal};
 
 use self::status::WaitArgs;
@@ -32,9 +33,12 @@ pub(super) enum Command {
     /// Create a release of the current keys. No consumer gets it before a rollout
     #[command(after_help = "Example:\n  holdfast config release create base/ app/ -m 'Raise the timeout'")]
     Create {
-        /// Prefixes of the keys. A later one overrides an earlier one, and the release belongs to the last
+        /// Prefixes of the keys. A later one overrides an earlier one, and the release belongs to the last. A single one gets the layers of its newest release
         #[arg(value_name = "PREFIX", required = true, value_parser = names::folder)]
         prefixes: Vec<String>,
+        /// With one PREFIX, leave out the earlier layers that its newest release has
+        #[arg(long)]
+        no_base: bool,
         /// Name of the release [default: v and its number]
         #[arg(long)]
         name: Option<String>,
@@ -63,13 +67,16 @@ pub(super) enum Command {
         from: Option<String>,
         /// Second release [default: the keys as they are now]
         to: Option<String>,
+        /// Compare them as one document in this format [default: on a terminal, the format of `config edit`; otherwise, key by key]
+        #[arg(long, value_enum)]
+        format: Option<DocumentFormat>,
         #[command(flatten)]
         secrets: ShowSecrets,
     },
     /// Give a release to the consumers, step by step
     ///
-    /// A step passes when its consumers have run the release for the whole pause, and the last step reaches all consumers. If one
-    /// fails or dies, or a step misses its deadline, all return to the current release.
+    /// A step passes when all its consumers but the tolerance have run the release for the whole pause, and the last step reaches all
+    /// consumers. If one rejects the release, too many fail, or a step misses its deadline, all return to the current release.
     #[command(
         after_help = "Examples:\n  holdfast config release rollout app/ --wait\n  holdfast config release rollout app/ v7 --step canary=true --step 20% --pause 5m"
     )]
@@ -87,6 +94,20 @@ pub(super) enum Command {
         /// Time after which a step that has not passed withdraws the release [default: three pauses and 10m]
         #[arg(long, value_name = "TIME", value_parser = duration::parse)]
         deadline: Option<Duration>,
+        /// Share of a step's consumers that may fail or be missing, rounded down [default: 10%]
+        #[arg(long, value_name = "PERCENT", value_parser = tolerance)]
+        tolerance: Option<u64>,
+        /// After each step has passed, wait for `continue`. --wait then returns
+        #[arg(long)]
+        manual: bool,
+        #[command(flatten)]
+        wait: WaitArgs,
+    },
+    /// Let a rollout with --manual go on after a step that has passed
+    #[command(after_help = "Example:\n  holdfast config release continue app/ --wait")]
+    Continue {
+        #[command(flatten)]
+        of: PrefixArg,
         #[command(flatten)]
         wait: WaitArgs,
     },
@@ -101,7 +122,8 @@ pub(super) enum Command {
     Rollback {
         #[command(flatten)]
         of: PrefixArg,
-        /// Release [default: the one that the current one replaced]
+        /// Release. Without it, this aborts a rollout in progress, fails after a withdrawal, and otherwise returns to the release
+        /// that the current one replaced
         name: Option<String>,
     },
     /// Show the rollout of a prefix, and what each consumer has applied
@@ -121,11 +143,42 @@ pub(super) enum Command {
         #[command(flatten)]
         of: PrefixArg,
         /// Releases, or '*' for all, also those in use
-        #[arg(value_name = "NAME", required = true)]
+        #[arg(value_name = "NAME", required_unless_present = "unused")]
         names: Vec<String>,
+        /// Delete all releases except the current one and that of a rollout
+        #[arg(long, conflicts_with = "names")]
+        unused: bool,
         #[command(flatten)]
         confirm: ConfirmArgs,
     },
+}
+
+fn tolerance(text: &str) -> Result<u64, &'static str> {
+    let percent =
+        text.strip_suffix('%').or((text == "0").then_some(text)).and_then(|number| number.parse().ok());
+    percent.filter(|percent| *percent < 100).ok_or("expected a share from 0% to 99%")
+}
+
+/// Undoes the release that was rolled out last. Returns the release concerned, and what became of it.
+async fn undo(target: &ClientTarget, of: PrefixArg) -> Result<(Release, &'static str), Fatal> {
+    let status = status::read(target, &of.prefix).await?;
+    if status.rollout.is_some() {
+        return Ok((change(target, &request(of, RolloutAction::Abort, None)).await?, "is withdrawn"));
+    }
+    if let Some((withdrawn, current)) = status.withdrawn.zip(status.current) {
+        let reason = format!(
+            "release {withdrawn} is withdrawn already, and {current} stays current; to go further back, name the release"
+        );
+        return Err(Fatal::new(ExitReason::Refused, reason));
+    }
+    Ok((change(target, &request(of, RolloutAction::Rollback, None)).await?, "is current"))
+}
+
+async fn unused_names(target: &ClientTarget, prefix: &str) -> Result<Vec<String>, Fatal> {
+    let status = status::read(target, prefix).await?;
+    let in_use = [status.current, status.rollout.map(|rollout| rollout.release)];
+    let names = status.releases.into_iter().map(|release| release.name);
+    Ok(names.filter(|name| !in_use.iter().flatten().any(|used| used == name)).collect())
 }
 
 async fn remove(
@@ -136,6 +189,15 @@ async fn remove(
 ) -> Result<(), Fatal> {
     let client = target.client();
     let failed = |error| failed(target, "delete a release", prefix, &error);
+    if names.iter().any(|name| name == "*") {
+        let status = client.release_status(&target.namespace, prefix).await.map_err(failed)?.value;
+        let count = status.consumers.iter().filter(|it| !it.follows_keys).count();
+        if let Some(current) = status.current.filter(|_| count > 0) {
+            output::warning(&format!(
+                "'*' also deletes the current release {current}, so its {count} consumers cannot start again; --unused keeps it"
+            ));
+        }
+    }
     if confirm.dry_run || confirm.asks() {
         let status = client.release_status(&target.namespace, prefix).await.map_err(failed)?.value;
         let in_use = [status.current, status.rollout.map(|rollout| rollout.release)];
@@ -181,21 +243,17 @@ async fn remove(
     Ok(())
 }
 
-/// Warns of keys that will not act in a release as they do now.
+/// Warns of keys that will not act in a release as they do now, and marks those that override a secret.
 async fn warn_of_contents(target: &ClientTarget, prefix: &str, name: &str) {
     // The release exists, whether or not it can be read.
     let Ok(release) = read(target, prefix, name).await else { return };
     let merged = ConfigSnapshot::from(release);
     merged.conflicts().iter().for_each(|conflict| output::warning(conflict));
     let secrets = super::secret::list(target).await.unwrap_or_default();
-    for (name, item) in &merged.items {
-        if !secrets.cover(&item.key) && merged.origins(name).any(|key| secrets.cover(key)) {
-            output::warning(&format!(
-                "{:?} overrides a secret, but its history shows its values; `holdfast config secret add` marks it",
-                item.key
-            ));
-        }
-    }
+    let overriding =
+        merged.items.iter().filter(|(name, _)| merged.origins(name).any(|key| secrets.cover(key)));
+    // It warns of each mark that it cannot add.
+    drop(super::secret::add_marks(target, overriding.map(|(_, item)| item.key.clone()).collect()).await);
     for item in merged.items.values().filter(|item| item.session.is_some()) {
         output::warning(&format!("{:?} has a TTL or a session, but never expires in the release", item.key));
     }
@@ -207,7 +265,7 @@ async fn warn_of_weak_rollout(target: &ClientTarget, request: &RolloutRequest) {
     let expects_test = request.pause_ms.is_some_and(|ms| ms > 0) || !status.consumers.is_empty();
     match &status.history[..] {
         [] => output::warning(
-            "a member is older or down, so this rollout may miss a death, and keeps no history; do not replace the consumers \
+            "a member is older or down, so this rollout may miss a failure, and keeps no history; do not replace the consumers \
              during a step with a share",
         ),
         [_] if status.rollout.is_none() && expects_test => output::warning(
@@ -251,14 +309,26 @@ async fn change(target: &ClientTarget, request: &RolloutRequest) -> Result<Relea
 
 pub(super) async fn run(command: Command, target: &ClientTarget) -> Result<ExitCode, Fatal> {
     let (release, result) = match command {
-        Command::Create { prefixes, name, message, keep } => {
+        Command::Create { mut prefixes, no_base, name, message, keep } => {
             let mut request = ReleaseRequest::default();
             let prefix = prefixes.last().cloned().unwrap_or_default();
             // A forgotten layer would take its keys from every consumer.
-            if let Some(last) =
-                status::read(target, &prefix).await?.releases.first().filter(|last| last.prefixes != prefixes)
-            {
-                output::warning(&format!("release {} has other prefixes: {:?}", last.name, last.prefixes));
+            let newest = status::read(target, &prefix).await?.releases.into_iter().next();
+            match newest.filter(|newest| newest.prefixes != prefixes && !no_base) {
+                Some(newest) if prefixes.len() == 1 => {
+                    output::notice(&format!(
+                        "using the layers of release {}: {:?}",
+                        newest.name, newest.prefixes
+                    ));
+                    prefixes = newest.prefixes;
+                }
+                Some(newest) => {
+                    output::warning(&format!(
+                        "release {} has other prefixes: {:?}",
+                        newest.name, newest.prefixes
+                    ));
+                }
+                None => {}
             }
             request.prefixes = prefixes;
             request.name = name;
@@ -269,12 +339,14 @@ pub(super) async fn run(command: Command, target: &ClientTarget) -> Result<ExitC
             warn_of_contents(target, &prefix, &release.name).await;
             (release, "is created; `holdfast config release rollout` delivers it")
         }
-        Command::Rollout { of, name, step, pause, deadline, wait } => {
+        Command::Rollout { of, name, step, pause, deadline, tolerance, manual, wait } => {
             let millis = |time: Duration| time.as_millis().try_into().unwrap_or(u64::MAX);
             let mut request = request(of, RolloutAction::Start, name);
             request.steps = step;
             request.pause_ms = pause.map(millis);
             request.deadline_ms = deadline.map(millis);
+            request.tolerance_percent = tolerance;
+            request.manual = manual;
             let time =
                 request.release.as_ref().filter(|name| wait.wait.is_some() && duration::parse(name).is_ok());
             let release = change(target, &request).await.map_err(|fatal| match time {
@@ -290,19 +362,36 @@ pub(super) async fn run(command: Command, target: &ClientTarget) -> Result<ExitC
             }
             (release, "is being rolled out")
         }
+        Command::Continue { of, wait } => {
+            let prefix = of.prefix.clone();
+            if let Some(rollout) =
+                status::read(target, &prefix).await?.rollout.filter(|it| !it.awaits_continue)
+            {
+                let what = rollout.waiting_for.unwrap_or_else(|| "the leader".to_owned());
+                let reason =
+                    format!("the rollout does not wait for `continue`, but for {what}; nothing was changed");
+                return Err(Fatal::new(ExitReason::Refused, printable(&reason)));
+            }
+            let release = change(target, &request(of, RolloutAction::Continue, None)).await?;
+            if wait.wait.is_some() {
+                return status::show(target, &prefix, &wait, Some(&release.name)).await;
+            }
+            (release, "goes on")
+        }
         Command::Promote(of) => {
             (change(target, &request(of, RolloutAction::Promote, None)).await?, "is current")
         }
         Command::Abort(of) => {
             (change(target, &request(of, RolloutAction::Abort, None)).await?, "is withdrawn")
         }
+        Command::Rollback { of, name: None } => undo(target, of).await?,
         Command::Rollback { of, name } => {
             (change(target, &request(of, RolloutAction::Rollback, name)).await?, "is current")
         }
         Command::Status { of, wait } => return status::show(target, &of.prefix, &wait, None).await,
         Command::History(of) => return status::history(target, &of.prefix).await.map(|()| ExitCode::SUCCESS),
         Command::List { prefix } => return status::list(target, prefix).await.map(|()| ExitCode::SUCCESS),
-        Command::Diff { of: PrefixArg { prefix }, from, to, secrets } => {
+        Command::Diff { of: PrefixArg { prefix }, from, to, format, secrets } => {
             let from = if from.is_some() { from } else { status::read(target, &prefix).await?.current };
             let from = read(
                 target,
@@ -316,9 +405,10 @@ pub(super) async fn run(command: Command, target: &ClientTarget) -> Result<ExitC
                 Some(to) => read(target, &prefix, &to).await?.into(),
                 None => source::read(target, &from.prefixes, None).await?,
             };
-            return compare::print(&from.into(), &to, secrets, target).await;
+            return compare::print(&from.into(), &to, format, secrets, target).await;
         }
-        Command::Rm { of: PrefixArg { prefix }, names, confirm } => {
+        Command::Rm { of: PrefixArg { prefix }, names, unused, confirm } => {
+            let names = if unused { unused_names(target, &prefix).await? } else { names };
             remove(target, &prefix, &names, confirm).await?;
             return Ok(ExitCode::SUCCESS);
         }

@@ -19,7 +19,7 @@ const POLL_PERIOD: Duration = Duration::from_millis(250);
 
 #[derive(Debug, Args)]
 pub(in crate::config) struct WaitArgs {
-    /// Wait until the rollout has ended and all consumers are up to date. Exits with 1 if one fails or the release is withdrawn
+    /// Wait until the rollout has ended and all consumers are up to date, or until it waits for `continue`. Exits with 1 if one fails or the release is withdrawn
     /// [default of TIME: 24h]
     #[arg(long, value_name = "TIME", num_args = 0..=1, default_missing_value = "24h", require_equals = true, value_parser = duration::parse)]
     pub(super) wait: Option<Duration>,
@@ -89,7 +89,8 @@ fn progress(
     let wanted =
         wait.consumers.unwrap_or(0).max(done + consumers().filter(|it| !it.up_to_date && !it.once).count());
     if let Some(rollout) = &status.rollout {
-        Ok(Some(format!("step {} of {}", rollout.begun.max(1), rollout.steps.len())))
+        Ok((!rollout.awaits_continue)
+            .then(|| format!("step {} of {}", rollout.begun.max(1), rollout.steps.len())))
     } else if let Some((name, why)) = status.withdrawn.as_ref().zip(status.withdrawn_because.as_ref()) {
         Err(format!("release {name} was withdrawn: {why}"))
     } else if let Some(name) = release.filter(|name| status.current.as_deref() != Some(name)) {

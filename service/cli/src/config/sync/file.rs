@@ -2,9 +2,12 @@
 
 use clap::ValueEnum;
 use holdfast_api::client::ConfigSnapshot;
+use holdfast_api::config::ConfigItem;
+use holdfast_runtime::document::Syntax;
 
-use crate::config::formats::write;
 use crate::config::{exec, source, value};
+use crate::output;
+use holdfast_formats::write;
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
 pub(super) enum FileFormat {
@@ -15,15 +18,22 @@ pub(super) enum FileFormat {
     #[value(alias = "dotenv")]
     Env,
     Properties,
+    Ini,
 }
 
 impl FileFormat {
     pub(super) fn write(self, snapshot: &ConfigSnapshot) -> Result<String, String> {
+        let items = source::items(snapshot);
+        let typed = |syntax, write: fn(&[ConfigItem]) -> Result<String, String>| {
+            write::lost_types(&items, syntax).iter().for_each(|warning| output::warning(warning));
+            write(&items)
+        };
         match self {
-            Self::Yaml => write::yaml(&source::items(snapshot)),
-            Self::Json => write::json(&source::items(snapshot)),
-            Self::Toml => write::toml(&source::items(snapshot)),
-            Self::Properties => write::properties(&source::items(snapshot)),
+            Self::Yaml => typed(Syntax::Yaml, write::yaml),
+            Self::Json => typed(Syntax::Json, write::json),
+            Self::Toml => typed(Syntax::Toml, write::toml),
+            Self::Properties => write::properties(&items),
+            Self::Ini => write::ini(&items),
             Self::Env => env(snapshot),
         }
     }
@@ -54,5 +64,8 @@ fn env(snapshot: &ConfigSnapshot) -> Result<String, String> {
     }
     let items: Vec<_> =
         variables.into_iter().map(|(name, value)| value::new_item(name, value, None)).collect();
-    write::env(&items, &[])
+    let mut warnings = Vec::new();
+    let written = write::env(&items, &[], &mut warnings);
+    warnings.iter().for_each(|warning| output::warning(warning));
+    written
 }

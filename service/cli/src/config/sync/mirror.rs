@@ -12,10 +12,10 @@
 use std::collections::BTreeSet;
 use std::fs::{self, File, TryLockError};
 use std::io::{self, ErrorKind};
-use std::os::unix::fs::{PermissionsExt as _, symlink};
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, symlink};
 use std::path::{Path, PathBuf};
 
-use crate::config::formats::directory::{self, DATA_LINK, Files};
+use holdfast_formats::directory::{self, DATA_LINK, Files};
 
 const OWN_PREFIX: &str = "..holdfast-";
 
@@ -32,6 +32,8 @@ pub(super) struct Published {
     pub(super) is_changed: bool,
     /// One message for each name that is not visible in the directory.
     pub(super) warnings: BTreeSet<String>,
+    /// The names whose place another file has taken, so that a program reads that instead.
+    pub(super) taken: Vec<String>,
 }
 
 impl Mirror {
@@ -45,6 +47,15 @@ impl Mirror {
         }
         mirror.current()?;
         Ok(mirror)
+    }
+
+    /// Creates and locks the directory again if it was deleted or replaced. Returns whether its files are gone.
+    pub(super) fn reopen(&mut self) -> io::Result<bool> {
+        let identity = |it: fs::Metadata| (it.dev(), it.ino());
+        if fs::metadata(&self.root).map(identity).ok() != Some(identity(self.handle.metadata()?)) {
+            *self = Self::open(&self.root)?;
+        }
+        Ok(!self.current()?.is_some_and(|snapshot| snapshot.is_dir()))
     }
 
     /// Returns the path of the current snapshot.
@@ -106,24 +117,20 @@ impl Mirror {
             }
         }
         let names = wanted.iter().filter_map(|(name, _)| name.split('/').next());
-        published.is_changed |= self.update_links(&names.collect(), &mut published.warnings)?;
+        published.is_changed |= self.update_links(&names.collect(), &mut published.taken)?;
         self.handle.sync_all()?;
         Ok(published)
     }
 
     /// Creates and removes the top-level links, and returns whether it changed any.
-    fn update_links(&self, names: &BTreeSet<&str>, warnings: &mut BTreeSet<String>) -> io::Result<bool> {
+    fn update_links(&self, names: &BTreeSet<&str>, taken: &mut Vec<String>) -> io::Result<bool> {
         let target = |name: &str| Path::new(DATA_LINK).join(name);
         let is_own = |name: &str| fs::read_link(self.root.join(name)).is_ok_and(|link| link == target(name));
         let mut is_changed = false;
         for name in names.iter().filter(|name| !is_own(name)) {
             match symlink(target(name), self.root.join(name)) {
                 Ok(()) => is_changed = true,
-                Err(error) if error.kind() == ErrorKind::AlreadyExists => {
-                    warnings.insert(format!(
-                        "{name:?} exists and is left unchanged; its keys are only in ..data"
-                    ));
-                }
+                Err(error) if error.kind() == ErrorKind::AlreadyExists => taken.push((*name).to_owned()),
                 Err(error) => return Err(error),
             }
         }
@@ -189,7 +196,11 @@ mod tests {
             ["../outside/x", "a/../../../outside/x", &absolute, "..data", "..holdfast-1/x", &long, "a"];
         let pairs: Vec<_> =
             skipped.iter().chain(&["a/b", "link/x", "mine"]).map(|name| (*name, "1")).collect();
-        assert_eq!(mirror.write(1, &files(&pairs)).unwrap().warnings.len(), skipped.len() + 2);
+        let published = mirror.write(1, &files(&pairs)).unwrap();
+        assert_eq!(
+            (published.warnings.len(), published.taken),
+            (skipped.len(), vec!["link".to_owned(), "mine".to_owned()])
+        );
         assert_eq!(count_files(&root.join(DATA_LINK)).unwrap(), 3);
         assert_eq!(fs::read(root.join("a/b")).unwrap(), b"1");
         mirror.write(2, &files(&[("a", "2")])).unwrap();

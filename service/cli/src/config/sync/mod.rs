@@ -28,13 +28,13 @@ use self::file::FileFormat;
 use self::health::{Health, Probe};
 use self::process::Program;
 use self::syncer::Syncer;
-use crate::config::formats::directory::{self, Files};
 use crate::config::source::{self, SourceArgs};
 use crate::config::syntax::SyntaxArg;
 use crate::descendants::{Descendants, GRACE_DEFAULT};
 use crate::output;
 use crate::signal::StopSignal;
 use crate::target::ClientTarget;
+use holdfast_formats::directory::{self, Files};
 
 /// The flags of `holdfast config sync`.
 #[derive(Debug, Args)]
@@ -60,7 +60,7 @@ pub(super) struct SyncArgs {
     /// Shell command or http:// URL that judges the running program, once a second while a rollout tests its release
     #[arg(long, value_name = "COMMAND|URL", requires = "released", value_parser = health::probe)]
     health: Option<Probe>,
-    /// Number of failed checks of --health or --process that withdraw the release
+    /// Number of failed checks of --health or --process after which this consumer has failed
     #[arg(long, value_name = "N", default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..))]
     health_failures: u32,
     /// Permissions of all files, in octal [default: 600 for secret values, otherwise what the umask allows]
@@ -162,7 +162,7 @@ pub(super) async fn sync(mut args: SyncArgs, target: &ClientTarget) -> Result<Ex
         );
     }
     let has_children = args.exec || args.check.is_some() || matches!(args.health, Some(Probe::Command(_)));
-    // During a rollout, an end without a last report counts as a death.
+    // Without a last report, its place in a rollout would stay taken for 20 s.
     let mut stop =
         if has_children || args.source.released { StopSignal::catch_all() } else { StopSignal::catch() }?;
     let descendants = has_children.then(Descendants::adopt).transpose();

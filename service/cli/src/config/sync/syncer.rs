@@ -18,15 +18,17 @@ use super::mirror::Mirror;
 use super::process::Program;
 use super::secrets::KnownSecrets;
 use super::{SyncArgs, cannot_write, check};
-use crate::config::formats::directory::{self, DATA_LINK, Files, PRIVATE_MODE};
 use crate::config::source;
 use crate::descendants::Descendants;
 use crate::output;
 use crate::target::ClientTarget;
+use holdfast_formats::directory::{self, DATA_LINK, Files, PRIVATE_MODE};
 
-/// The pause before files that could not be put in place are tried again. It doubles up to the maximum.
+/// The pause before a config that could not be put in place or reloaded is tried again. It doubles up to the maximum.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(30);
+/// The time between two checks of an unchanged config's files.
+const INSPECTION_PERIOD: Duration = Duration::from_secs(10);
 /// Changes that never settle are applied after this many times `--settle`.
 const SETTLE_ROUNDS: u32 = 30;
 /// The time that the command of `--exec` still has once its release has been replaced.
@@ -44,6 +46,8 @@ pub(super) struct Syncer<'a> {
     ending: Vec<Pid>,
     descendants: Option<&'a Descendants>,
     has_synced: bool,
+    /// The names whose place another file has taken.
+    taken: Vec<String>,
     /// Whether the command has succeeded for the present files. An earlier run may have ended between its swap and its command.
     is_reloaded: bool,
     /// The warnings that still apply. Each is printed once.
@@ -69,6 +73,7 @@ impl<'a> Syncer<'a> {
             target,
             descendants,
             has_synced: false,
+            taken: Vec::new(),
             is_reloaded: false,
             warnings: BTreeSet::new(),
         })
@@ -98,11 +103,16 @@ impl<'a> Syncer<'a> {
     /// Applies each config. Before the first sync, it gives up on a request that is rejected, and on a directory that it cannot write.
     pub(super) async fn run(&mut self, follower: &mut ConfigFollower) -> Result<(), Fatal> {
         let mut retry = None;
+        let mut applied = None;
         let mut pause = RETRY_PAUSE;
         loop {
-            let next = match retry.clone() {
-                Some((at, snapshot)) => timeout_at(at, follower.next()).await.unwrap_or(Ok(snapshot)),
-                None => follower.next().await,
+            let next = match (retry.clone(), applied.clone()) {
+                (Some((at, snapshot)), _) => timeout_at(at, follower.next()).await.unwrap_or(Ok(snapshot)),
+                (None, Some(snapshot)) => tokio::select! {
+                    next = follower.next() => next,
+                    () = self.until_outdated() => Ok(snapshot),
+                },
+                (None, None) => follower.next().await,
             };
             let next = async { self.settle(follower, next?).await }.await;
             let snapshot = match next {
@@ -123,24 +133,52 @@ impl<'a> Syncer<'a> {
                 self.keep_files(error.raw_os_error().is_none(), cannot_write(&self.directory, &error))?;
                 continue;
             }
-            retry = None;
-            pause = RETRY_PAUSE;
-            match self
-                .reload(follower, &snapshot)
-                .await
-                .inspect_err(|failure| follower.failed(&snapshot, failure))
-            {
-                Ok(()) => follower
-                    .applied(&snapshot)
-                    .await
-                    .unwrap_or_else(|error| output::warning(&error.to_string())),
+            let reloaded = self.reload(follower, &snapshot).await.and_then(|()| self.check_delivered());
+            match reloaded.inspect_err(|failure| follower.failed(&snapshot, failure)) {
+                Ok(()) => {
+                    follower
+                        .applied(&snapshot)
+                        .await
+                        .unwrap_or_else(|error| output::warning(&error.to_string()));
+                    retry = None;
+                    applied = Some(snapshot);
+                    pause = RETRY_PAUSE;
+                }
                 Err(failure) if self.args.once => return Err(Fatal::new(ExitReason::Refused, failure)),
-                Err(failure) => output::warning(&failure),
+                Err(failure) => {
+                    output::warning(&format!("{failure}; retrying"));
+                    retry = Some((Instant::now() + pause, snapshot));
+                    pause = RETRY_PAUSE_MAX.min(2 * pause);
+                }
             }
             if self.args.once {
                 return Ok(());
             }
         }
+    }
+
+    /// Waits until the files must be written again although the config is the same: they are gone, or other prefixes are secret.
+    async fn until_outdated(&mut self) {
+        loop {
+            sleep(INSPECTION_PERIOD).await;
+            let known = self.secrets.prefixes.clone();
+            if self.args.mode.is_none() {
+                // It keeps the prefixes that it knows.
+                drop(self.secrets.refresh(self.target).await);
+            }
+            if self.mirror.reopen().unwrap_or(true) || known != self.secrets.prefixes {
+                return;
+            }
+        }
+    }
+
+    fn check_delivered(&self) -> Result<(), String> {
+        let Some(name) = self.taken.first() else { return Ok(()) };
+        let path = self.directory.join(name);
+        Err(printable(&format!(
+            "{} was not delivered, because another file is in its place; remove that",
+            path.display()
+        )))
     }
 
     /// Returns an error, unless the sync should wait for its cause to pass.
@@ -174,6 +212,7 @@ impl<'a> Syncer<'a> {
         if self.args.mode.is_none() && !is_cached {
             self.secrets.refresh(self.target).await.map_err(io::Error::other)?;
         }
+        self.mirror.reopen()?;
         let has_secret = |name: &str| snapshot.origins(name).any(|key| self.secrets.prefixes.cover(key));
         let mode_of = |name: &str| {
             let is_secret = match self.args.file {
@@ -187,6 +226,7 @@ impl<'a> Syncer<'a> {
         published.warnings.extend(source::warnings(self.prefixes, snapshot));
         published.warnings.extend(self.args.format.and_then(|format| format.deprecation(snapshot)));
         self.warn(published.warnings);
+        self.taken = published.taken;
         let is_first = !std::mem::replace(&mut self.has_synced, true);
         if published.is_changed || is_first {
             output::notice(&format!("synced {} to {}", source::version(snapshot), self.directory.display()));

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::rollout::{Rollout, RolloutAction, Withdrawal};
-use super::rollout_record::{Author, Cohort};
+use super::rollout_record::{Author, Cohort, RolloutOptions};
 use crate::domain::entry::Entry;
 use crate::domain::keys::config::ConfigHead;
 use crate::domain::keys::prefix::{PlanError, split_fault};
@@ -48,6 +48,13 @@ pub enum ReleaseAction {
         seen: Revision,
         cohort: Cohort,
     },
+    /// A recorded start with options.
+    WithOptions {
+        action: RolloutAction,
+        author: Option<Author>,
+        deadline_ms: Option<u64>,
+        options: RolloutOptions,
+    },
 }
 
 impl ReleaseAction {
@@ -55,7 +62,9 @@ impl ReleaseAction {
     #[must_use]
     pub const fn rollout(&self) -> Option<&RolloutAction> {
         match self {
-            Self::Rollout(action) | Self::Recorded { action, .. } => Some(action),
+            Self::Rollout(action) | Self::Recorded { action, .. } | Self::WithOptions { action, .. } => {
+                Some(action)
+            }
             Self::Create(_) | Self::Delete(_) | Self::SetCohort { .. } => None,
         }
     }
@@ -64,6 +73,7 @@ impl ReleaseAction {
         match self {
             Self::Create(_) | Self::Delete(_) | Self::Rollout(_) => Level::HISTORY,
             Self::Recorded { .. } | Self::SetCohort { .. } => Level::HOLDS,
+            Self::WithOptions { .. } => Level::SUCCESSION,
         }
     }
 }
@@ -337,7 +347,9 @@ impl<T: Tables> Entry<'_, '_, T> {
                     .ok_or(ReleaseRejection::NoRollout)?
                     .clone()
             }
-            ReleaseAction::Rollout(action) | ReleaseAction::Recorded { action, .. } => {
+            ReleaseAction::Rollout(action)
+            | ReleaseAction::Recorded { action, .. }
+            | ReleaseAction::WithOptions { action, .. } => {
                 old.get(new.change_rollout(action)?).ok_or(ReleaseRejection::NotFound)?.clone()
             }
         };

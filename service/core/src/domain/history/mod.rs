@@ -25,7 +25,9 @@ pub use self::preview::DueVersions;
 pub(crate) use self::retention::ClusterHistory;
 pub use self::retention::{Retention, RetentionRules};
 pub use self::rollout::{Rollout, RolloutAction, RolloutStep, Withdrawal};
-pub use self::rollout_record::{Author, Cohort, RolloutEvent, RolloutEventKind, RolloutProgress};
+pub use self::rollout_record::{
+    Author, Cohort, RolloutEvent, RolloutEventKind, RolloutOptions, RolloutProgress,
+};
 pub use self::trim::Trim;
 use crate::NamespaceName;
 use crate::domain::entry::Entry;

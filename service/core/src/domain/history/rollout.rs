@@ -92,21 +92,6 @@ impl std::fmt::Display for RolloutStep {
 }
 
 impl Releases {
-    /// Returns the release that a consumer should have.
-    #[must_use]
-    pub fn assigned(
-        &self,
-        cohort: &Cohort,
-        rank: u64,
-        labels: &BTreeMap<String, String>,
-    ) -> Option<Revision> {
-        self.rollout
-            .as_ref()
-            .filter(|rollout| rollout.includes(cohort, rank, labels))
-            .map(|rollout| rollout.release)
-            .or(self.current)
-    }
-
     /// Applies an action, and returns the release that it concerns. After a rejection, `self` must be discarded.
     pub(super) fn change_rollout(&mut self, action: &RolloutAction) -> Result<Revision, ReleaseRejection> {
         use RolloutAction::{Abort, Advance, Promote, Rollback, Start};

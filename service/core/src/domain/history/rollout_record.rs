@@ -1,4 +1,4 @@
-//! The rows that cluster level 5 adds to rollouts: what a new leader must know of the one in progress, and the history.
+//! The rows that cluster levels 5 and 6 add to rollouts: what a new leader must know of the one in progress, and the history.
 
 use std::collections::BTreeSet;
 
@@ -27,10 +27,20 @@ pub struct Cohort {
     pub ranks: BTreeSet<u64>,
     /// A share that is too large for that has all ranks up to this one.
     pub rank_max: Option<u64>,
-    /// Hashes of the ids of processes that have received the release. One that never reports to a new leader has died.
-    pub witnesses: BTreeSet<u64>,
-    /// Whether any has. The rollout then needs evidence, even if all consumers have left since.
-    pub has_delivered: bool,
+    /// Further numbers and a flag, which only a leader reads. Apply stores them as they are.
+    #[serde(rename = "witnesses")]
+    pub notes: BTreeSet<u64>,
+    #[serde(rename = "has_delivered")]
+    pub flag: bool,
+}
+
+/// The settings of a rollout that need cluster level 6.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RolloutOptions {
+    /// The share of a step's consumers that it can do without, unless it is the default.
+    pub tolerance_percent: Option<u8>,
+    /// Whether each step that has passed waits until a caller continues the rollout.
+    pub is_manual: bool,
 }
 
 /// The state of the current step.
@@ -72,6 +82,12 @@ impl<T: Tables> View<'_, T> {
         record::read(self.tables(), Table::RolloutProgress, &key::text_prefix(namespace, prefix))
     }
 
+    /// Returns the options of a prefix's rollout.
+    pub fn rollout_options(&self, namespace: &NamespaceName, prefix: &str) -> Result<RolloutOptions, Fault> {
+        let row = key::text_prefix(namespace, prefix);
+        Ok(record::read(self.tables(), Table::RolloutOptions, &row)?.unwrap_or_default())
+    }
+
     /// Returns the history of a prefix's rollouts, the oldest event first.
     pub fn rollout_history(
         &self,
@@ -84,7 +100,7 @@ impl<T: Tables> View<'_, T> {
 }
 
 impl<T: Tables> Entry<'_, '_, T> {
-    /// Updates both rows after a command on the named release has resulted in `releases`.
+    /// Updates these rows after a command on the named release has resulted in `releases`.
     pub(super) fn record_rollout(
         &mut self,
         command: &ReleaseCommand,
@@ -112,7 +128,15 @@ impl<T: Tables> Entry<'_, '_, T> {
             (Some(RolloutAction::Abort { reason, .. }), _) => RolloutEventKind::Withdrawn(reason.clone()),
             (Some(RolloutAction::Rollback { .. }), _) => RolloutEventKind::RolledBack,
         };
-        let author = if let ReleaseAction::Recorded { author, .. } = action { author.clone() } else { None };
+        let author = match action {
+            ReleaseAction::Recorded { author, .. } | ReleaseAction::WithOptions { author, .. } => {
+                author.clone()
+            }
+            ReleaseAction::Create(_)
+            | ReleaseAction::Delete(_)
+            | ReleaseAction::Rollout(_)
+            | ReleaseAction::SetCohort { .. } => None,
+        };
         let mut history = self.view().rollout_history(namespace, prefix)?;
         history.push(RolloutEvent { time: self.meta.time, release: release.to_owned(), kind, author });
         history.drain(..history.len().saturating_sub(ROLLOUT_EVENTS_MAX));
@@ -123,6 +147,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         let ReleaseCommand { namespace, prefix, action } = command;
         let row = key::text_prefix(namespace, prefix);
         if releases.rollout.is_none() {
+            self.set_row(Table::RolloutOptions, row.clone(), None::<()>)?;
             return self.set_row(Table::RolloutProgress, row, None::<()>);
         }
         let stored = self.view().rollout_progress(namespace, prefix)?;
@@ -134,6 +159,10 @@ impl<T: Tables> Entry<'_, '_, T> {
         match action {
             ReleaseAction::Recorded { deadline_ms, .. } => {
                 progress.deadline_ms = deadline_ms.or(progress.deadline_ms)
+            }
+            ReleaseAction::WithOptions { deadline_ms, options, .. } => {
+                progress.deadline_ms = *deadline_ms;
+                self.set_row(Table::RolloutOptions, row.clone(), Some(options))?;
             }
             ReleaseAction::SetCohort { cohort, .. } => progress.cohort = cohort.clone(),
             ReleaseAction::Create(_) | ReleaseAction::Delete(_) | ReleaseAction::Rollout(_) => {}

@@ -27,6 +27,7 @@ pub(super) fn check(state: &DecodedState, violations: &mut Violations) {
     );
     let is_rolling = |row| state.releases.get(row).is_some_and(|of| of.rollout.is_some());
     expect(state.rollout_progress.keys().all(is_rolling), "progress of a rollout");
+    expect(state.rollout_options.keys().all(is_rolling), "options of a rollout");
     expect(state.rollout_histories.keys().all(|row| state.releases.contains_key(row)), "history of rollouts");
     expect(
         state.releases.values().all(|of| of.in_use().all(|revision| of.get(revision).is_some())),

@@ -79,6 +79,7 @@ const fn lifecycle(table: Table) -> RowLifecycle {
         | Table::Encryption
         | Table::OperatingState
         | Table::Succession
+        | Table::RolloutOptions
         | Table::Compacted => RowLifecycle::Changes,
         Table::Holder
         | Table::Queue

@@ -127,11 +127,13 @@ pub enum Table {
     OperatingState = 0x3a,
     /// One row: the cluster's predecessors and successor.
     Succession = 0x3b,
+    /// (namespace, prefix) → the options of the rollout in progress, if it has any.
+    RolloutOptions = 0x3c,
 }
 
 impl Table {
     /// All tables, in the order of their numbers.
-    pub const ALL: [Self; 59] = [
+    pub const ALL: [Self; 60] = [
         Self::Meta,
         Self::Namespace,
         Self::Session,
@@ -191,6 +193,7 @@ impl Table {
         Self::Encryption,
         Self::OperatingState,
         Self::Succession,
+        Self::RolloutOptions,
     ];
 
     /// The table's number on disk.

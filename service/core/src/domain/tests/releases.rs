@@ -44,7 +44,8 @@ fn a_rollout_only_widens_and_a_late_decision_of_a_leader_is_void() {
     let canary = BTreeMap::from([("canary".to_owned(), "yes".to_owned())]);
     let assigned = |state: &Releases| {
         let name = |(rank, labels)| {
-            state.get(state.assigned(&Cohort::default(), rank, labels).unwrap()).unwrap().name.clone()
+            let rollout = state.rollout.as_ref().filter(|it| it.includes(&Cohort::default(), rank, labels));
+            state.get(rollout.map(|it| it.release).or(state.current).unwrap()).unwrap().name.clone()
         };
         [(9, &canary), (1, &BTreeMap::new()), (5, &BTreeMap::new())].map(name).join(" ")
     };
@@ -124,7 +125,7 @@ fn every_format_of_rollouts_at_level_5_is_as_it_is_pinned() {
         let author = Some(Author { subject: "s".to_owned(), name: Some("n".to_owned()) });
         ReleaseAction::Recorded { action, author, deadline_ms: Some(7) }
     };
-    let cohort = Cohort { ranks: [1].into(), rank_max: Some(2), witnesses: [3].into(), has_delivered: true };
+    let cohort = Cohort { ranks: [1].into(), rank_max: Some(2), notes: [3].into(), flag: true };
     let actions = [
         recorded(start(vec![RolloutStep::Percent(5)])),
         ReleaseAction::SetCohort { seen: revision.next(), cohort: cohort.clone() },

@@ -368,6 +368,12 @@ impl Generator {
                 author: None,
                 deadline_ms: Some(1),
             },
+            11 => ReleaseAction::WithOptions {
+                action: RolloutAction::Start { release, steps: vec![RolloutStep::Percent(50)], pause_ms: 0 },
+                author: None,
+                deadline_ms: None,
+                options: crate::domain::RolloutOptions { tolerance_percent: Some(1), is_manual: true },
+            },
             _ => ReleaseAction::Rollout(RolloutAction::Start {
                 release,
                 steps: vec![RolloutStep::Percent(50); self.random.index(2)],

@@ -2,7 +2,7 @@
 //!
 //! [`contract`] has a scenario for each clause of the client contract. [`scenarios`] runs all clients at once through each fault, and
 //! [`under_faults`] does so with hundreds of locks. [`behind_nginx`] and [`lost_quorum`] have long waits with the usual settings, and
-//! [`switchover`] moves them to another region.
+//! [`switchover`] moves them to another region. [`rollouts`] gives releases to ordinary programs.
 //! [`packages`] installs the clients as a user does, and runs the examples of the manual and the clients' own tests.
 
 mod behind_nginx;
@@ -14,6 +14,7 @@ mod lock_run;
 mod lossy_proxy;
 mod lost_quorum;
 mod packages;
+mod rollouts;
 mod scenarios;
 mod switchover;
 mod tap;

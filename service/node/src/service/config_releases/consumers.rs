@@ -13,15 +13,15 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::PrefixId;
-use super::consumer::{CONSUMER_TTL, Consumer};
+use super::consumer::{CONSUMER_TTL, Consumer, hash};
 use super::driver::{DrivenRollout, RolloutCounters};
 use crate::service::cluster::AsJson;
 use crate::service::forward::{Lane, Operation};
 use crate::service::route::Effect;
 use crate::service::{Result, Service, ServiceError};
 
-/// The time for which a rollout remembers a consumer that has stopped in order, to notice that it keeps restarting.
-const DEPARTED_TTL: Duration = Duration::from_secs(300);
+/// The time for which a rollout remembers the last process of a name, to count its restarts. It outlasts a kubelet's back-off.
+const DEPARTED_TTL: Duration = Duration::from_secs(360);
 /// The memory of all reports, and of those of one namespace.
 const REPORTS_BYTES_MAX: usize = 96 << 20;
 const NAMESPACE_REPORTS_BYTES_MAX: usize = 24 << 20;
@@ -42,7 +42,8 @@ pub(super) struct Registry {
     known_at: Option<Instant>,
     /// The same for a namespace, after a report of it did not fit.
     overflows: BTreeMap<NamespaceName, Instant>,
-    by_prefix: BTreeMap<PrefixId, BTreeMap<String, Arc<Consumer>>>,
+    /// Each process is under the rank of its name, and its id.
+    by_prefix: BTreeMap<PrefixId, BTreeMap<(u64, String), Arc<Consumer>>>,
     bytes: BTreeMap<NamespaceName, usize>,
     total_bytes: usize,
     pub(super) rollouts: BTreeMap<PrefixId, DrivenRollout>,
@@ -93,7 +94,10 @@ impl Service {
 
     /// Returns the number of consumers that report to this node.
     pub(crate) fn consumer_count(&self) -> usize {
-        self.registry().by_prefix.values().flat_map(BTreeMap::values).filter(|it| !it.report.leaving).count()
+        let registry = self.registry();
+        let now = Instant::now();
+        let all = registry.by_prefix.values().flat_map(BTreeMap::values);
+        all.filter(|it| it.is_present(registry.listens_since, now)).count()
     }
 }
 
@@ -122,17 +126,28 @@ impl Registry {
     }
 
     /// Records a report, and returns whether the driver must look at it.
-    fn record(&mut self, namespace: &NamespaceName, report: &ConsumerReport) -> bool {
+    pub(super) fn record(
+        &mut self,
+        namespace: &NamespaceName,
+        report: &ConsumerReport,
+        now: Instant,
+    ) -> bool {
         let id = (namespace.clone(), report.prefixes.last().cloned().unwrap_or_default());
         let is_awaited = self.is_idle() || self.rollouts.contains_key(&id);
-        let old = self.by_prefix.get(&id).and_then(|consumers| consumers.get(&report.id));
+        let rank = hash(&report.name);
+        let key = (rank, report.id.clone());
+        let consumers = self.by_prefix.get(&id);
+        let old = consumers.and_then(|consumers| consumers.get(&key));
         // A node may deliver a release to a request that its consumer has abandoned.
         let order = |report: &ConsumerReport| (report.sequence, report.leaving);
         if old.is_some_and(|old| order(report) < order(&old.report)) {
             return false;
         }
 
-        let consumer = Consumer::new(report.clone(), old.map(Arc::as_ref), Instant::now());
+        let of_name = consumers.into_iter().flat_map(|consumers| consumers.range((rank, String::new())..));
+        let of_name = of_name.take_while(|((other, _), _)| *other == rank);
+        let others = Vec::from_iter(of_name.filter(|(other, _)| **other != key).map(|(_, it)| it.as_ref()));
+        let consumer = Consumer::new(report.clone(), old.map(Arc::as_ref), &others, now);
         let freed = old.map_or(0, |old| old.bytes());
         let used = self.bytes.entry(namespace.clone()).or_default();
         let namespace_bytes = *used + consumer.bytes() - freed;
@@ -147,25 +162,23 @@ impl Registry {
 
         *used = namespace_bytes;
         self.total_bytes = total_bytes;
-        self.by_prefix.entry(id).or_default().insert(report.id.clone(), Arc::new(consumer));
+        self.by_prefix.entry(id).or_default().insert(key, Arc::new(consumer));
         is_awaited
     }
 
-    pub(super) fn forget_silent(&mut self) {
-        let now = Instant::now();
+    pub(super) fn forget_silent(&mut self, now: Instant) {
         self.overflows.retain(|_, until| now < *until);
         self.bytes.clear();
         self.by_prefix.retain(|id, consumers| {
-            let tested = self.rollouts.get(id).map(|rollout| rollout.release.as_u64());
+            let mut last_seen = BTreeMap::new();
+            for consumer in consumers.values().filter(|it| !it.report.once && self.rollouts.contains_key(id))
+            {
+                let last = last_seen.entry(consumer.rank).or_insert(consumer.seen_at);
+                *last = consumer.seen_at.max(*last);
+            }
             consumers.retain(|_, consumer| {
-                let ConsumerReport { released, once, received, leaving, .. } = consumer.report;
-                let silence = consumer.silence(self.listens_since, now);
-                if released && !once && Some(received) == tested {
-                    // A dead one stays until its release is withdrawn.
-                    !leaving || silence < DEPARTED_TTL
-                } else {
-                    silence < CONSUMER_TTL
-                }
+                let is_last = last_seen.get(&consumer.rank) == Some(&consumer.seen_at);
+                consumer.silence(self.listens_since, now) < if is_last { DEPARTED_TTL } else { CONSUMER_TTL }
             });
             *self.bytes.entry(id.0.clone()).or_default() +=
                 consumers.values().map(|it| it.bytes()).sum::<usize>();
@@ -199,7 +212,7 @@ impl Operation for RecordReport {
         let (found, changed) =
             leader.raft.read(|view| Ok((view.namespace(namespace)?, view.releases_changed()?)))?;
         found.ok_or_else(|| ServiceError::from(holdfast_core::domain::Rejection::NamespaceNotFound))?;
-        if leader.registry().record(namespace, report) {
+        if leader.registry().record(namespace, report, Instant::now()) {
             leader.consumers.reported.notify_one();
         }
         Ok(changed)

@@ -15,19 +15,19 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 use super::consumer::{UNREADABLE, hash};
 use super::consumers::RecordReport;
-use super::decision::COHORT_MAX;
+use super::places::{self, PLACES_MAX, Places};
 use super::queries::ReleaseContents;
 use super::{GetRelease, PrefixId};
 use crate::service::cluster::AsJson;
 use crate::service::request::AccessRequest;
-use crate::service::{Caller, ReadMode, Result, Revised, Service, ServiceError};
+use crate::service::{Caller, ReadMode, Result, Revised, Service};
 
 /// The longest wait of a report.
 pub const REPORT_WAIT_MS_MAX: u64 = 10_000;
 /// The shortest time after which a consumer that tests a release is made to report again.
 const EVIDENCE_PERIOD_MS_MIN: u64 = 1_000;
-/// The time for which a report waits until the cohort has gained or lost its consumer.
-const COHORT_TIMEOUT: Duration = Duration::from_secs(1);
+/// The time for which a delivery waits until the places of its step are stored.
+const PLACES_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// For each prefix on which reports wait, the revision of the last change to its releases.
 #[derive(Default)]
@@ -51,9 +51,8 @@ struct Assigned {
     name: String,
     /// The pause of the rollout, if that has reached the consumer.
     pause_ms: Option<u64>,
-    is_witness: bool,
-    /// Whether it is no witness, and would become one by receiving the release.
-    may_witness: bool,
+    /// Whether the rollout has reached the consumer, and a new leader would not yet give it a place.
+    lacks_place: bool,
 }
 
 impl Assigned {
@@ -70,6 +69,12 @@ impl Service {
         namespace: NamespaceName,
         report: ConsumerReport,
     ) -> Result<Revised<Delivery>> {
+        let mut report = report;
+        let last = report.prefixes.last().map_or("", String::as_str);
+        let counts = self.policy().counts_reports(caller.requester(), &namespace, last);
+        let is_stale = report.stale;
+        // Such a consumer gets its release like any other, but the leader records nothing.
+        report.stale |= !counts;
         let record = RecordReport(namespace, AsJson(report));
         let RecordReport(namespace, AsJson(report)) = &record;
         let began = Instant::now();
@@ -77,8 +82,10 @@ impl Service {
             self.require(caller, AccessRequest::Prefix(namespace, Resource::Keys, prefix)).await?;
         }
 
-        let changed = if report.stale {
+        let changed = if is_stale {
             self.check_has_state().map(|()| Revision::ZERO)
+        } else if !counts {
+            self.confirmed_revision(caller).await
         } else {
             self.on_leader(caller, &record).await
         }?;
@@ -108,8 +115,7 @@ impl Service {
             let assigned = self.assigned(&id, report)?;
             let is_other = assigned.revision != report.received;
             let wait = if report.leaving {
-                // The leader's memory may be lost, and its successor would take a witness for dead.
-                if assigned.is_witness { COHORT_TIMEOUT } else { Duration::ZERO }
+                Duration::ZERO
             } else if is_other && assigned.revision != 0 {
                 match Box::pin(self.deliver(caller, &id, report, &assigned, &mut changes)).await? {
                     Some(contents) => return Ok(self.revised(assigned.delivery(Some(contents)))),
@@ -120,16 +126,11 @@ impl Service {
             } else {
                 // The end of the pause needs another report.
                 let period_ms =
-                    assigned.pause_ms.map_or(u64::MAX, |pause_ms| EVIDENCE_PERIOD_MS_MIN.max(pause_ms / 20));
+                    assigned.pause_ms.map_or(u64::MAX, |pause_ms| EVIDENCE_PERIOD_MS_MIN.max(pause_ms / 60));
                 Duration::from_millis(report.wait_ms.min(period_ms))
             };
 
             if wait <= began.elapsed() {
-                if report.leaving && assigned.is_witness {
-                    return Err(ServiceError::no_leader(
-                        "the leader has not recorded that the consumer stops",
-                    ));
-                }
                 return Ok(self.revised(assigned.delivery(None)));
             }
 
@@ -151,18 +152,17 @@ impl Service {
         Ok(self.raft.read(|view| {
             let releases = view.releases(namespace, prefix)?;
             let cohort = view.rollout_progress(namespace, prefix)?.unwrap_or_default().cohort;
-            let revision = releases.assigned(&cohort, hash(&report.name), &report.labels).unwrap_or_default();
-            let is_witness = cohort.witnesses.contains(&hash(&report.id));
-            let has_room = self.raft.cluster_level() >= Level::HOLDS && cohort.witnesses.len() < COHORT_MAX;
+            let rank = hash(&report.name);
+            let revision = places::assigned(&releases, &cohort, rank, report).unwrap_or_default();
+            let rollout = releases.rollout.as_ref().filter(|rollout| rollout.release == revision);
+            let places = Places::from(&cohort);
+            let is_unfixed = rollout.is_some_and(|rollout| places.step < rollout.begun);
+            let has_room = self.raft.cluster_level() >= Level::HOLDS && places.holders.len() < PLACES_MAX;
             Ok(Assigned {
                 revision: revision.as_u64(),
                 name: releases.get(revision).map(|release| release.name.clone()).unwrap_or_default(),
-                pause_ms: releases
-                    .rollout
-                    .filter(|rollout| rollout.release == revision)
-                    .map(|rollout| rollout.pause_ms),
-                is_witness,
-                may_witness: !is_witness && !report.once && has_room,
+                pause_ms: rollout.map(|rollout| rollout.pause_ms),
+                lacks_place: is_unfixed && has_room && !report.once && !places.holders.contains(&rank),
             })
         })?)
     }
@@ -187,11 +187,9 @@ impl Service {
         if assigned.pause_ms.is_some() && !report.stale {
             tell_leader(false).await?;
             // The next leader must know of it too.
-            let is_unrecorded = |_: &Revision| {
-                self.assigned(id, report).is_ok_and(|now| now.may_witness && now.pause_ms.is_some())
-            };
+            let is_unrecorded = |_: &Revision| self.assigned(id, report).is_ok_and(|now| now.lacks_place);
             let recorded = async { drop(changes.wait_for(|revision| !is_unrecorded(revision)).await) };
-            if caller.permit.while_waiting(timeout(COHORT_TIMEOUT, recorded)).await?.is_err() {
+            if caller.permit.while_waiting(timeout(PLACES_TIMEOUT, recorded)).await?.is_err() {
                 // The leader is slow, has no room for the report, or has changed.
                 tell_leader(false).await?;
             }

@@ -5,15 +5,17 @@ use std::time::Duration;
 
 use holdfast_core::access::Requester;
 use holdfast_core::domain::{
-    Command, HistoryCommand, Level, ReleaseAction, ReleaseCommand, Releases, Rollout, RolloutAction,
-    RolloutProgress,
+    Cohort, Command, HistoryCommand, Level, ReleaseAction, ReleaseCommand, Releases, Rollout, RolloutAction,
+    RolloutOptions, RolloutProgress,
 };
 use holdfast_core::{LogTime, Revision};
 use prometheus_client::metrics::counter::Counter;
 use tokio::time::{Instant, sleep};
 
 use super::PrefixId;
-use super::decision::{Cause, Decision, Situation, decide};
+use super::decision::{Cause, Decision, Situation, Tally, decide};
+use super::fleet::Trial;
+use super::places::Places;
 use crate::service::request::AccessRequest;
 use crate::service::route::Effect;
 use crate::service::{Result, Service};
@@ -30,11 +32,23 @@ const DEADLINE_MARGIN_MS: u64 = 600_000;
 /// The leader's knowledge of a rollout.
 #[derive(Default)]
 pub(super) struct DrivenRollout {
-    pub(super) release: Revision,
+    /// Its release and the time of its start, which distinguish it from the one before.
+    start: Option<(Revision, LogTime)>,
+    began: Option<Instant>,
+    tally: Tally,
+    /// The places below level 5, where they are not replicated.
+    places: Places,
     /// The number of its step, and when this leader first saw that. Below level 5, no other start is known.
     step: Option<(usize, LogTime)>,
     pub(super) deadline: LogTime,
     pub(super) waiting_for: Option<String>,
+}
+
+/// The rows of a rollout that its cluster level may lack.
+struct Stored {
+    start: Option<LogTime>,
+    progress: Option<RolloutProgress>,
+    options: RolloutOptions,
 }
 
 /// The rollouts that this node has ended.
@@ -93,7 +107,7 @@ impl Service {
                 heard_at = Instant::now();
                 if swept_at.elapsed() >= SWEEP_PERIOD {
                     swept_at = heard_at;
-                    self.registry().forget_silent();
+                    self.registry().forget_silent(Instant::now());
                 }
                 self.drive_all(&ids).await;
             }
@@ -106,12 +120,16 @@ impl Service {
         let now = Instant::now();
         let mut proposals = Vec::new();
         for id in ids {
-            let read = self
-                .raft
-                .read(|view| Ok((view.releases(&id.0, &id.1)?, view.rollout_progress(&id.0, &id.1)?)));
-            let Ok((releases, progress)) = read else { return };
+            let (namespace, prefix) = id;
+            let read = self.raft.read(|view| {
+                let start = view.rollout_history(namespace, prefix)?.last().map(|event| event.time);
+                let progress = view.rollout_progress(namespace, prefix)?;
+                let stored = Stored { start, progress, options: view.rollout_options(namespace, prefix)? };
+                Ok((view.releases(namespace, prefix)?, stored))
+            });
+            let Ok((releases, stored)) = read else { return };
             if let Some(rollout) = &releases.rollout {
-                let decision = self.decide_rollout(id, &releases, rollout, progress, now);
+                let decision = self.decide_rollout(id, &releases, rollout, stored, now);
                 let name =
                     releases.get(rollout.release).map(|release| release.name.clone()).unwrap_or_default();
                 let is_last = rollout.begun == rollout.steps.len();
@@ -131,37 +149,57 @@ impl Service {
         id: &PrefixId,
         releases: &Releases,
         rollout: &Rollout,
-        progress: Option<RolloutProgress>,
+        Stored { start, progress, options }: Stored,
         now: Instant,
     ) -> Decision {
         let time = self.raft.log_time();
         let mut registry = self.registry();
         let driven = registry.rollouts.entry(id.clone()).or_default();
-        driven.step.take_if(|(step, _)| *step != rollout.begun || driven.release != rollout.release);
-        driven.release = rollout.release;
+        let start = Some((rollout.release, start.unwrap_or_default()));
+        if driven.start != start {
+            *driven = DrivenRollout { start, ..DrivenRollout::default() };
+        }
+        driven.step.take_if(|(step, _)| *step != rollout.begun);
         let (_, step_began) = *driven.step.get_or_insert((rollout.begun, time));
         let progress =
             progress.unwrap_or_else(|| RolloutProgress { step_began, ..RolloutProgress::default() });
         let deadline_ms = progress.deadline_ms.unwrap_or(3 * rollout.pause_ms + DEADLINE_MARGIN_MS);
         driven.deadline = progress.step_began.after_ms(deadline_ms);
         let step_age = Duration::from_millis(time.ms_since(progress.step_began));
+        let step_began = Instant::now().checked_sub(step_age).unwrap_or(now);
+        let is_replicated = self.raft.cluster_level() >= Level::HOLDS;
+        // Below level 5, the first reports can precede the time at which this leader saw the step.
+        let margin = if is_replicated { Duration::ZERO } else { SWEEP_PERIOD };
+        let began = *driven.began.get_or_insert(step_began.checked_sub(margin).unwrap_or(step_began));
+        let places = if is_replicated { Places::from(&progress.cohort) } else { driven.places.clone() };
+        let mut tally = std::mem::take(&mut driven.tally);
 
         let mut consumers = registry.of(id);
         consumers.retain(|it| it.report.released);
+        let trial = Trial {
+            release: rollout.release.as_u64(),
+            began,
+            step_began,
+            pause: Duration::from_millis(rollout.pause_ms),
+            listens_since: registry.listens_since,
+            now,
+        };
         let situation = Situation {
             rollout,
-            cohort: (self.raft.cluster_level() >= Level::HOLDS).then_some(&progress.cohort),
+            options,
+            places: &places,
+            is_replicated,
             has_current: releases.current.is_some(),
             consumers: &consumers,
             is_complete: registry.is_complete(&id.0),
-            listens_since: registry.listens_since,
-            step_began: Instant::now().checked_sub(step_age).unwrap_or(now),
+            trial,
             deadline: Duration::from_millis(deadline_ms),
-            now,
         };
         // Every report needs this lock, and the decision visits all consumers.
         drop(registry);
-        decide(&situation)
+        let decision = decide(&situation, &mut tally);
+        self.registry().rollouts.entry(id.clone()).and_modify(|driven| driven.tally = tally);
+        decision
     }
 
     async fn carry_out(
@@ -190,8 +228,12 @@ impl Service {
                     .entry(id.clone())
                     .and_modify(|driven| driven.waiting_for = Some(what));
             }
-            Decision::SetCohort(cohort) => {
-                propose(ReleaseAction::SetCohort { seen, cohort }).await?;
+            Decision::SetPlaces(places) if self.raft.cluster_level() < Level::HOLDS => {
+                self.registry().rollouts.entry(id.clone()).and_modify(|driven| driven.places = places);
+                self.consumers.reported.notify_one();
+            }
+            Decision::SetPlaces(places) => {
+                propose(ReleaseAction::SetCohort { seen, cohort: Cohort::from(&places) }).await?;
             }
             Decision::Advance(rank) => {
                 let revision = propose(ReleaseAction::Rollout(RolloutAction::Advance { seen, rank })).await?;

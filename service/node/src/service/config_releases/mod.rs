@@ -9,26 +9,28 @@
 mod consumer;
 mod consumers;
 mod decision;
-#[cfg(test)]
-mod decision_test;
 mod delivery;
 mod draft;
 mod driver;
+mod fleet;
+mod places;
 mod queries;
 mod status;
 
 use holdfast_api::releases as api;
 use holdfast_core::access::Actor;
 use holdfast_core::domain::{
-    Author, Command, HistoryCommand, Level, Release, ReleaseAction, ReleaseCommand, ReplayKey, Success,
+    Author, Cohort, Command, HistoryCommand, Level, Release, ReleaseAction, ReleaseCommand, ReplayKey,
+    RolloutOptions, Success,
 };
-use holdfast_core::{LogTime, NamespaceName};
+use holdfast_core::{LogTime, NamespaceName, Revision};
 
 pub(crate) use self::consumers::Consumers;
 pub(super) use self::consumers::RecordReport;
 pub(crate) use self::delivery::ConfigReleaseWaiters;
 pub use self::delivery::{Delivery, REPORT_WAIT_MS_MAX};
 pub use self::draft::{ConfigState, merge_layers};
+use self::places::{Gate, Places};
 pub use self::queries::{GetRelease, ListReleases};
 pub use self::status::GetReleaseStatus;
 use super::request::AccessRequest;
@@ -43,13 +45,48 @@ pub const fn default_pause_ms(has_steps: bool) -> u64 {
     if has_steps { 60_000 } else { 5_000 }
 }
 
+/// The settings of a new rollout besides its steps and its pause.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct RolloutSettings {
+    /// The time that each step may take.
+    pub deadline_ms: Option<u64>,
+    pub options: RolloutOptions,
+}
+
 impl Service {
-    /// Creates, deletes or rolls out a release, and returns it. `deadline_ms` is that of each step of a new rollout.
+    /// Lets a manual rollout go on after a step that has passed, and returns its release.
+    pub async fn continue_rollout(
+        &self,
+        caller: &Caller,
+        namespace: NamespaceName,
+        prefix: String,
+        replay: Option<ReplayKey>,
+    ) -> Result<Revised<api::Release>> {
+        self.require(
+            caller,
+            AccessRequest::Prefix(&namespace, holdfast_core::access::Resource::Keys, &prefix),
+        )
+        .await?;
+        self.reach(self.confirmed_revision(caller).await?).await?;
+        let (releases, progress) = self.raft.read(|view| {
+            Ok((view.releases(&namespace, &prefix)?, view.rollout_progress(&namespace, &prefix)?))
+        })?;
+        let places = Places::from(&progress.unwrap_or_default().cohort);
+        let has_passed =
+            releases.rollout.is_some_and(|it| it.begun == places.step) && places.gate == Gate::Passed;
+        // A command that is bound to fail is still proposed, so that the retry of one that has succeeded gets its first result.
+        let seen = if has_passed { releases.revision } else { Revision::ZERO };
+        let cohort = Cohort::from(&Places { gate: Gate::Continued, ..places });
+        let command = ReleaseCommand { namespace, prefix, action: ReleaseAction::SetCohort { seen, cohort } };
+        self.change_releases(caller, command, RolloutSettings::default(), replay).await
+    }
+
+    /// Creates, deletes or rolls out a release, and returns it.
     pub async fn change_releases(
         &self,
         caller: &Caller,
         mut command: ReleaseCommand,
-        deadline_ms: Option<u64>,
+        RolloutSettings { deadline_ms, options }: RolloutSettings,
         replay: Option<ReplayKey>,
     ) -> Result<Revised<api::Release>> {
         let subject = (caller.requester().actor != Actor::Anonymous).then(|| caller.requester().to_string());
@@ -62,15 +99,20 @@ impl Service {
         let audited = self.authorize(caller, AccessRequest::Write(&plain.command)).await?;
 
         let written = async {
-            // The plain command has no deadline, so a request with one must fail below level 5.
+            // The plain command has no settings, so a request with one must fail below its level.
+            let has_options = options != RolloutOptions::default();
             if let Some(action) = command.action.rollout().cloned()
-                && (self.raft.cluster_level() >= Level::HOLDS || deadline_ms.is_some())
+                && (self.raft.cluster_level() >= Level::HOLDS || deadline_ms.is_some() || has_options)
             {
                 let author = subject.map(|subject| Author {
                     subject,
                     name: caller.authenticated.name.as_deref().map(str::to_owned),
                 });
-                command.action = ReleaseAction::Recorded { action, author, deadline_ms };
+                command.action = if has_options {
+                    ReleaseAction::WithOptions { action, author, deadline_ms, options }
+                } else {
+                    ReleaseAction::Recorded { action, author, deadline_ms }
+                };
                 return self.write_on_leader(caller, &proposal(command)).await;
             }
             self.write_on_leader(caller, &plain).await

@@ -7,8 +7,10 @@ use holdfast_core::access::Resource;
 use holdfast_core::domain::{Cohort, Releases, RolloutEvent, RolloutEventKind};
 use holdfast_core::{LogTime, NamespaceName, Revision};
 use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
 
 use super::consumer::{Consumer, UNREADABLE};
+use super::places::{self, Gate, Places};
 use crate::service::cluster::AsJson;
 use crate::service::read::StateAt;
 use crate::service::request::AccessRequest;
@@ -47,6 +49,8 @@ impl Query for GetReleaseStatus {
         let id = (namespace.clone(), prefix.clone());
         let registry = state.service.registry();
         let mut consumers = registry.of(&id);
+        let now = Instant::now();
+        consumers.retain(|it| it.is_present(registry.listens_since, now));
         let failure = registry.failures.get(&id).cloned();
         status.complete = registry.is_complete(namespace);
         if let Some((rollout, driven)) = status.rollout.as_mut().zip(registry.rollouts.get(&id)) {
@@ -54,6 +58,13 @@ impl Query for GetReleaseStatus {
             rollout.deadline_in_ms = Some(driven.deadline.ms_since(state.now));
         }
         drop(registry);
+        if let Some(rollout) = &mut status.rollout {
+            let places = Places::from(&viewer.cohort);
+            let gate = if places.step == rollout.begun { places.gate } else { Gate::Testing };
+            rollout.awaits_continue =
+                gate == Gate::Passed && rollout.waiting_for.as_deref() == Some(super::decision::CONTINUE);
+            rollout.deadline_in_ms.take_if(|_| gate != Gate::Testing);
+        }
 
         if let Some((reason, consumer)) = failure
             && status.withdrawn_because.as_ref() == Some(&reason)
@@ -61,7 +72,6 @@ impl Query for GetReleaseStatus {
         {
             status.withdrawn_because = Some(format!("{reason}: {error}"));
         }
-        consumers.retain(|it| !it.report.leaving);
         // A sidecar continues what the init container of its name has begun.
         let following: BTreeSet<_> =
             consumers.iter().filter(|it| !it.report.once).map(|it| it.rank).collect();
@@ -119,10 +129,13 @@ impl ConsumerViewer<'_> {
         view.follows_keys = !report.released;
         if report.released {
             let assigned =
-                self.releases.assigned(&self.cohort, consumer.rank, &report.labels).map(Revision::as_u64);
+                places::assigned(&self.releases, &self.cohort, consumer.rank, report).map(Revision::as_u64);
             view.release =
                 self.releases.get(Revision::new(report.applied)).map(|release| release.name.clone());
-            view.failed = report.failed && assigned == Some(report.received);
+            // The health checks end with the rollout, so a failed one that it has tolerated is only the last error.
+            let is_failed =
+                if self.releases.rollout.is_some() { report.failed } else { consumer.has_rejected() };
+            view.failed = is_failed && assigned == Some(report.received);
             view.up_to_date = assigned == Some(report.applied) && report.received == report.applied;
             return Ok(view);
         }

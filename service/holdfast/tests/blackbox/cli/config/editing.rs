@@ -3,7 +3,7 @@
 use anyhow::{Context, Result, ensure};
 use holdfast_tests::harness::{Scratch, Shell, write_program};
 
-use super::{CONFLICT, FAILED, node, put, text};
+use super::{CONFLICT, FAILED, node, put, text, with_input};
 
 /// Returns a shell whose editor is the script `editor`, with the file in `$1`.
 fn editing(shell: &Shell, scratch: &Scratch, editor: &str) -> Result<Shell> {
@@ -102,6 +102,74 @@ async fn a_signal_ends_the_editor_and_its_children_and_keeps_the_text() -> Resul
         ensure!(kept.len() == 1 && stderr.contains(text(&kept[0])?), "{kept:?}: {stderr}");
         let child = format!("/proc/{}", std::fs::read_to_string(&kept[0])?);
         ensure!(!std::fs::exists(&child)?, "{child} outlives the edit after {signal}");
+    }
+    Ok(())
+}
+
+const SETTINGS: &str = "db:\n  host: old.internal\n  password: hunter2\n  port: 5432\nzones: [a, b]\n";
+
+fn import_settings(shell: &Shell) -> Result<()> {
+    let output =
+        with_input(shell, &["config", "import", "--prefix=app/", "--format=yaml"], SETTINGS.as_bytes())?;
+    ensure!(output.status.success(), "{output:?}");
+    shell.text(&["config", "secret", "add", "app/db/password"]).map(drop)
+}
+
+#[tokio::test]
+async fn a_document_writes_its_changed_keys_as_one_revision_and_keeps_a_secret_masked() -> Result<()> {
+    let (_cluster, shell) = node().await?;
+    let scratch = Scratch::new()?;
+    import_settings(&shell)?;
+    let before = shell.json(&["config", "list"])?;
+    editing(&shell, &scratch, "echo '# a comment' >> \"$1\"")?.text(&["config", "edit", "app/"])?;
+    assert_eq!(shell.json(&["config", "list"])?["items"], before["items"]);
+
+    let editor =
+        "cat \"$1\" >&2; \"$HOLDFAST\" config put app/other 1 >&2; sed -i 's/old/new/; s/5432/1/' \"$1\"";
+    let output = editing(&shell, &scratch, editor)?.run(&["config", "edit", "app/"])?;
+    let shown = String::from_utf8(output.stderr)?;
+    ensure!(
+        shown.contains("-  host: old.internal\n+  host: new.internal\n") && !shown.contains("hunter2"),
+        "{shown}"
+    );
+    ensure!(output.stdout.starts_with(b"2 keys changed in revision "));
+    let expected = SETTINGS
+        .replace("old", "new")
+        .replace("5432", "1")
+        .replace("zones: [a, b]", "other: \"1\"\nzones: [\"a\",\"b\"]");
+    assert_eq!(shell.text(&["config", "export", "app/", "--format=yaml"])?, expected);
+    let revision = |key| anyhow::Ok(shell.json(&["config", "get", key])?["mod_revision"].clone());
+    assert_eq!(revision("app/db/host")?, revision("app/db/port")?);
+    assert_ne!(revision("app/db/host")?, revision("app/zones")?);
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_document_with_a_mistake_or_a_conflict_writes_nothing_and_is_kept() -> Result<()> {
+    let (_cluster, shell) = node().await?;
+    import_settings(&shell)?;
+    let schema = br#"{"properties": {"db": {"properties": {"port": {"type": "integer"}}}}}"#;
+    ensure!(
+        with_input(&shell, &["config", "schema", "set", "app/", "-", "--values=tree"], schema)?
+            .status
+            .success()
+    );
+    for (editor, code, cause) in [
+        ("sed -i 's/port:/host:/' \"$1\"", FAILED, "line 4"),
+        ("sed -i 's/5432/many/' \"$1\"", FAILED, "line 4"),
+        ("sed -i 's/password/passwd/' \"$1\"", FAILED, "line 3"),
+        ("\"$HOLDFAST\" config put app/db/port 2 >&2; sed -i s/5432/3/ \"$1\"", CONFLICT, "line 4"),
+    ] {
+        let scratch = Scratch::new()?;
+        let editor = format!("sed -i s/old/new/ \"$1\"; {editor}");
+        let stderr = editing(&shell, &scratch, &editor)?.refusal(code, &["config", "edit", "app/"])?;
+        let kept = drafts(&scratch)?;
+        ensure!(
+            stderr.contains(cause) && kept.len() == 1 && stderr.contains(text(&kept[0])?),
+            "{editor}: {stderr}"
+        );
+        ensure!(std::fs::read_to_string(&kept[0])?.contains("new.internal"));
+        assert_eq!(shell.text(&["config", "get", "app/db/host"])?, "old.internal");
     }
     Ok(())
 }

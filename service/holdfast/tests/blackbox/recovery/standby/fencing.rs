@@ -114,7 +114,8 @@ async fn a_forced_successor_retires_a_cluster_that_was_recovered_without_knowing
 
     regions.standby.node_mut(0).start()?;
     wait_ended(&regions.primary, 0).await?;
-    put(&regions.standby.admin()?, "key", "new").await.map(drop)
+    put(&regions.standby.admin()?, "key", "new").await?;
+    Ok(())
 }
 
 #[tokio::test]

@@ -39,7 +39,7 @@ async fn an_edit_or_a_layer_keeps_the_meaning_or_causes_a_warning() -> Result<()
         ("release create a/ c/", "", "one setting in two layers"),
         ("release create a/ c/", "", "never expires"),
         ("release rollout c/ --pause 1m", "", "current at once"),
-        ("put e/on true", "", ""),
+        ("put e/on maybe", "", ""),
         ("export a/ e/ --format yaml", "", "\"e/on\" is a string"),
         ("export b/ c/ --release v1 --format yaml", "", "nothing comes from \"b/\""),
         ("import --prefix d/", r#"{"routes": {"/api": 1, "/*": 2}}"#, "sorted by name"),
@@ -48,10 +48,13 @@ async fn an_edit_or_a_layer_keeps_the_meaning_or_causes_a_warning() -> Result<()
         let printed = warnings(&shell, line, input)?;
         ensure!(printed.contains(warning), "{line}: {printed}");
     }
+    put(&shell, "e/on", "true")?;
+    let layered: Value = shell.text(&config("export a/ e/ --format json"))?.parse()?;
+    assert_eq!(layered["on"], true);
     ensure!(shell.refusal(NOT_FOUND, &config("release rollout c/ --wait 5m"))?.contains("--wait=5m"));
 
     warnings(&shell, "schema set c/ - --values tree", r#"{"required": ["on"]}"#)?;
-    ensure!(shell.refusal(FAILED, &config("release create c/"))?.contains("required"));
+    ensure!(shell.refusal(FAILED, &config("release create c/ --no-base"))?.contains("required"));
     warnings(&shell, "release create a/ c/", "").map(drop)
 }
 
@@ -79,7 +82,8 @@ async fn secret_files_are_private_and_a_new_key_renames_no_variable() -> Result<
     ensure!(
         warnings(&shell, &format!("sync app/ {root}/env --once --file .env"), "")?.contains("deprecated")
     );
-    ensure!(warnings(&shell, "release create app/ prod/", "")?.contains("overrides a secret"));
+    shell.text(&config("release create app/ prod/"))?;
+    ensure!(shell.text(&config("secret list"))?.contains("prod/db/password"));
     shell.text(&config("release rollout prod/"))?;
     put(&shell, "prod/db/password", "leaked")?;
     let diff = String::from_utf8(shell.run(&config("release diff prod/"))?.stdout)?;

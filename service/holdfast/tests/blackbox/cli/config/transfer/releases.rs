@@ -9,7 +9,7 @@ use holdfast_tests::harness::{AccessMode, Cluster, Scratch, Shell};
 
 use super::layers::config;
 use super::sync::{Running, contains};
-use crate::cli::config::{CONFLICT, FAILED, node, put, text};
+use crate::cli::config::{CONFLICT, FAILED, node, put, text, with_input};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow: make test-all"]
@@ -100,5 +100,24 @@ async fn editing_and_publishing_are_separate_rights_and_a_release_reveals_no_oth
             "{line}: {output:?}"
         );
     }
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_release_keeps_its_base_layer_and_secret_marks_follow_overrides_and_exports() -> Result<()> {
+    let (_cluster, shell) = node().await?;
+    put(&shell, "base/password", "one")?;
+    put(&shell, "app/password", "two")?;
+    for line in ["secret add base/password", "release create base/ app/"] {
+        shell.text(&config(line))?;
+    }
+    let layers = |line| anyhow::Ok(shell.json(&config(line))?["prefixes"].to_string());
+    assert_eq!(layers("release create app/")?, r#"["base/","app/"]"#);
+    assert_eq!(layers("release create app/ --no-base")?, r#"["app/"]"#);
+
+    shell.text(&["namespace", "create", "copy"])?;
+    let export = shell.text(&config("export app/"))?;
+    ensure!(with_input(&shell, &config("import -n copy"), export.as_bytes())?.status.success());
+    ensure!(shell.text(&config("secret list -n copy"))?.contains("app/password"));
     Ok(())
 }

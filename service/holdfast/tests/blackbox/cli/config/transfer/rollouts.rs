@@ -1,6 +1,7 @@
 //! Rollouts whose consumers fall ill, and rollouts together with secrets, rights, the audit log and a restore.
 
 use std::fs;
+use std::os::unix::process::ExitStatusExt;
 use std::process::Command;
 use std::time::Duration;
 
@@ -235,6 +236,93 @@ async fn an_error_reveals_no_value_that_is_secret_erased_or_unreadable() -> Resu
         ensure!(!String::from_utf8_lossy(&fs::read(file)?).contains("leaked"), "{file:?}");
     }
     Ok(())
+}
+
+#[tokio::test]
+async fn a_manual_rollout_waits_after_each_step_and_a_rollback_undoes_the_last_rollout() -> Result<()> {
+    let (_cluster, shell) = node().await?;
+    let scratch = Scratch::new()?;
+    let [folder, log] = ["conf", "log"].map(|name| scratch.path().join(name));
+    release_first(&shell)?;
+    let _sync = Running::sync(&shell, &folder, &log, &["--released"])?;
+    status_shows(&shell, "1 of 1 up to date").await?;
+    let current = || anyhow::Ok(shell.json(&config("release status app/"))?["current"].clone());
+    release(&shell, "better")?;
+    shell.text(&config("release rollout app/ --step 50% --pause 0 --manual --tolerance 0% --wait=1m"))?;
+    for expected in ["v1", "v2"] {
+        shell.text(&config("release continue app/ --wait=1m"))?;
+        assert_eq!(current()?, expected);
+    }
+
+    release(&shell, "harmful")?;
+    shell.text(&config("release rollout app/ --pause 1h"))?;
+    shell.refusal(FAILED, &config("release continue app/"))?;
+    shell.text(&config("release rollback app/"))?;
+    ensure!(shell.refusal(FAILED, &config("release rollback app/"))?.contains("v3 is withdrawn already"));
+    assert_eq!(current()?, "v2");
+    shell.text(&config("release rm app/ --unused"))?;
+    assert_eq!(shell.json(&config("release status app/"))?["releases"].as_array().map(Vec::len), Some(1));
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_job_has_no_child_and_its_exit_code_decides_a_rollout() -> Result<()> {
+    let (_cluster, shell) = node().await?;
+    let job = |script| {
+        anyhow::Ok(
+            shell
+                .run(&["config", "exec", "app/", "--released", "--label=job=yes", "--", "sh", "-c", script])?
+                .status,
+        )
+    };
+    release_first(&shell)?;
+    ensure!(job("read -r children </proc/$$/task/$$/children; test -z \"$children\"")?.success());
+    assert_eq!(job("kill $$")?.signal(), Some(rustix::process::Signal::TERM.as_raw()));
+    assert_eq!(job("trap 'exit 3' ALRM; kill -ALRM $PPID; while sleep 0.1; do :; done")?.code(), Some(3));
+    for (mode, outcome) in [("fatal", "withdrawn:  v2"), ("better", "current:    v3")] {
+        release(&shell, mode)?;
+        shell.text(&config("release rollout app/ --step job=yes --pause 0"))?;
+        poll(outcome, Duration::from_secs(60), async || {
+            match job("test $MODE != fatal").and_then(|_| shell.text(&config("release status app/"))) {
+                Ok(status) if status.contains(outcome) => Polled::Ready(()),
+                other => Polled::NotYet(format!("{other:?}")),
+            }
+        })
+        .await?;
+    }
+    assert_eq!(job("exit 7")?.code(), Some(7));
+    Ok(())
+}
+
+#[tokio::test]
+async fn once_the_verb_report_is_bound_other_readers_withdraw_nothing() -> Result<()> {
+    let cluster = Cluster::start_secure(1, AccessMode::Enforced).await?;
+    let rules = vec![Rule { verb: Verb::Report, resource: Resource::Keys, name: "app/*".to_owned() }];
+    cluster.put_record(&Role { name: "consumer".to_owned(), rules, managed_by: None }).await?;
+    let admin = cluster.shell()?.with_env("HOLDFAST_TOKEN", cluster.security().admin_token());
+    let shell_of = async |role| {
+        anyhow::Ok(
+            cluster
+                .shell()?
+                .with_env("HOLDFAST_TOKEN", &cluster.token_with_role(role, role, Some("default")).await?),
+        )
+    };
+    let viewer = shell_of("viewer").await?;
+    let consumer = shell_of("consumer").await?;
+    let scratch = Scratch::new()?;
+    let [folder, other, log, other_log] =
+        ["conf", "other", "log", "other-log"].map(|name| scratch.path().join(name));
+    release_first(&admin)?;
+    let _counted = Running::sync(&consumer, &folder, &log, &["--released"])?;
+    let _ignored =
+        Running::sync(&viewer, &other, &other_log, &["--released", "--check", "grep good {}/mode"])?;
+    contains(&other.join("mode"), "good").await?;
+    status_shows(&admin, "1 of 1 up to date").await?;
+    release(&admin, "better")?;
+    admin.text(&config("release rollout app/ --pause 0 --manual --wait=1m"))?;
+    contains(&other_log, "the check failed").await?;
+    admin.text(&config("release continue app/ --wait=1m"))?;
+    status_shows(&admin, "current:    v2").await
 }
 
 #[tokio::test]

@@ -219,3 +219,31 @@ async fn a_reader_never_sees_two_revisions_under_imports_and_leader_kills() -> R
     put(&shell, "app/K0", "last")?;
     contains(&folder.join("K0"), "last").await
 }
+
+#[tokio::test]
+async fn a_failed_reload_is_repeated_and_a_file_in_the_way_is_a_failure() -> Result<()> {
+    let (_cluster, shell) = crate::cli::config::node().await?;
+    let scratch = Scratch::new()?;
+    let [folder, log, tried, reloaded] =
+        ["conf", "log", "tried", "reloaded"].map(|name| scratch.path().join(name));
+    put(&shell, "app/color", "green")?;
+    fs::create_dir(&folder)?;
+    fs::write(folder.join("color"), "mine")?;
+    let message = shell.refusal(FAILED, &["config", "sync", "app/", text(&folder)?, "--once"])?;
+    ensure!(
+        message.contains("was not delivered") && fs::read_to_string(folder.join("color"))? == "mine",
+        "{message}"
+    );
+
+    fs::remove_file(folder.join("color"))?;
+    let reload = r#"test -e "$0" && touch "$1" || ! touch "$0""#;
+    let _sync = Running::sync(
+        &shell,
+        &folder,
+        &log,
+        &["--exec", "--", "sh", "-c", reload, text(&tried)?, text(&reloaded)?],
+    )?;
+    contains(&reloaded, "").await?;
+    fs::remove_dir_all(&folder)?;
+    contains(&folder.join("color"), "green").await
+}

@@ -5,18 +5,18 @@
 
 use clap::ValueEnum;
 
-use crate::config::formats::tree::LineIndex;
-use crate::config::formats::{Assignment, InputError};
+use crate::tree::LineIndex;
+use crate::{Assignment, InputError};
 
 const BLANKS: [char; 2] = [' ', '\t'];
 
 /// Returns whether the common readers of `.env` files accept a name.
-pub(super) fn is_name(name: &str) -> bool {
+pub(crate) fn is_name(name: &str) -> bool {
     name.starts_with(|c: char| c.is_alphabetic() || c == '_')
         && name.chars().all(|c| c.is_alphanumeric() || "_.-".contains(c))
 }
 
-pub(super) fn parse(text: &str) -> Result<Vec<Assignment>, InputError> {
+pub(crate) fn parse(text: &str) -> Result<Vec<Assignment>, InputError> {
     let lines = LineIndex::of(text);
     let mut pairs = Vec::new();
     let mut rest = text;
@@ -82,7 +82,7 @@ fn quoted(text: &str, quote: char) -> Option<(String, &str)> {
 
 /// A program that reads `.env` files. No way to escape a character means the same to all of them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub(in crate::config) enum EnvReader {
+pub enum EnvReader {
     /// A POSIX shell
     Sh,
     /// Node.js with --env-file
@@ -125,7 +125,7 @@ impl EnvReader {
 }
 
 /// Returns a line from which each of the readers, and an import, gets exactly this variable.
-pub(super) fn assignment(name: &str, value: &str, readers: &[EnvReader]) -> Result<String, String> {
+pub(crate) fn assignment(name: &str, value: &str, readers: &[EnvReader]) -> Result<String, String> {
     let is_read = |is_single_quoted| readers.iter().all(|it| it.reads_value(value, is_single_quoted));
     if !readers.iter().all(|reader| reader.reads_name(name)) {
         let others = if is_name(name) { " for each reader; --env-reader selects the readers" } else { "" };
@@ -155,7 +155,7 @@ fn double_quoted(name: &str, value: &str) -> String {
 
 /// Like [`assignment`] for as many readers as possible, with a warning that names the others. Fails only for a name that is none, and
 /// for a value that could define another variable.
-pub(super) fn best_assignment(name: &str, value: &str) -> Result<(String, Option<String>), String> {
+pub(crate) fn best_assignment(name: &str, value: &str) -> Result<(String, Option<String>), String> {
     let all = EnvReader::value_variants();
     let error = match assignment(name, value, all) {
         Ok(line) => return Ok((line, None)),

@@ -3,10 +3,10 @@
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
-use crate::config::formats::InputError;
-use crate::config::formats::tree::{LineIndex, Member, Node, NodeKind, check_depth};
+use crate::InputError;
+use crate::tree::{LineIndex, Member, Node, NodeKind, check_depth};
 
-pub(super) fn parse(text: &str) -> Result<Node, InputError> {
+pub(crate) fn parse(text: &str) -> Result<Node, InputError> {
     let lines = LineIndex::of(text);
     let table = DeTable::parse(text).map_err(|error| {
         let line = lines.line(error.span().unwrap_or_default().start);

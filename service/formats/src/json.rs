@@ -5,10 +5,10 @@ use std::fmt;
 use serde::de::{Deserialize, Deserializer, MapAccess, Visitor};
 use serde_json::value::RawValue;
 
-use crate::config::formats::InputError;
-use crate::config::formats::tree::{LineIndex, Member, Node, NodeKind, check_depth};
+use crate::InputError;
+use crate::tree::{LineIndex, Member, Node, NodeKind, check_depth};
 
-pub(super) fn parse(text: &str) -> Result<Node, InputError> {
+pub(crate) fn parse(text: &str) -> Result<Node, InputError> {
     let text = without_comments(text);
     let raw = serde_json::from_str(&text).map_err(|error| failed(1, &error))?;
     Document { start: text.as_ptr().addr(), lines: LineIndex::of(&text) }.node(raw, 0)
@@ -21,7 +21,7 @@ fn failed(line: usize, error: &serde_json::Error) -> InputError {
 }
 
 /// Replaces comments and trailing commas by spaces, so that all positions stay the same.
-pub(in crate::config) fn without_comments(text: &str) -> String {
+pub fn without_comments(text: &str) -> String {
     let mut bytes = text.as_bytes().to_vec();
     let mut at = 0;
     // The last character outside comments, and the comma after a value if it is that character.

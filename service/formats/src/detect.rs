@@ -3,13 +3,13 @@
 use holdfast_api::text;
 use serde_json::Value;
 
-use crate::config::formats::{InputError, InputFormat, env, ini, toml};
-use crate::config::{archive, value};
+use crate::{InputError, InputFormat, env, ini, toml};
+use crate::{archive, value};
 
 /// The part of a large file that is searched for an export header.
 const HEAD_BYTES: u64 = 64 << 10;
 
-pub(super) fn by_name(name: &str) -> Option<InputFormat> {
+pub(crate) fn by_name(name: &str) -> Option<InputFormat> {
     Some(match value::extension(name).unwrap_or_default().to_ascii_lowercase().as_str() {
         "ndjson" | "jsonl" => InputFormat::Ndjson,
         "json" | "jsonc" => InputFormat::Json,
@@ -23,7 +23,7 @@ pub(super) fn by_name(name: &str) -> Option<InputFormat> {
 }
 
 /// Returns whether an undecoded file starts with an export header.
-pub(super) fn has_header(bytes: &[u8]) -> bool {
+pub(crate) fn has_header(bytes: &[u8]) -> bool {
     let lines = text::Lines::new(bytes, HEAD_BYTES).into_iter().flatten().map_while(Result::ok);
     lines.map(|(_, line)| line).find(|line| !text::is_ignored(line)).is_some_and(|it| archive::is_header(&it))
 }
@@ -34,12 +34,12 @@ fn significant_lines(text: &str) -> impl Iterator<Item = (usize, &str)> {
 }
 
 /// Returns the first line that is not blank or a comment, with its number.
-pub(super) fn first_line(text: &str) -> (usize, &str) {
+pub(crate) fn first_line(text: &str) -> (usize, &str) {
     significant_lines(text).next().unwrap_or((1, ""))
 }
 
 /// Returns whether a file whose name fits no other format starts like an INI file, has sections, and is not TOML.
-pub(super) fn is_ini(text: &str, name: &str) -> bool {
+pub(crate) fn is_ini(text: &str, name: &str) -> bool {
     let first = first_line(text).1;
     let has_extension = value::extension(name).is_some_and(|it| it.eq_ignore_ascii_case("ini"));
     let is_section =
@@ -50,7 +50,7 @@ pub(super) fn is_ini(text: &str, name: &str) -> bool {
 }
 
 /// Chooses the syntax. The file's name decides, except that an export is recognized under any name.
-pub(super) fn by_content(text: &str, named: Option<InputFormat>) -> Result<InputFormat, InputError> {
+pub(crate) fn by_content(text: &str, named: Option<InputFormat>) -> Result<InputFormat, InputError> {
     let (number, first) = first_line(text);
     let is_item = || {
         let item = serde_json::from_str::<Value>(first).unwrap_or_default();

@@ -4,22 +4,22 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::iter::Peekable;
 use std::str::SplitWhitespace;
 
-use crate::config::formats::{Entries, InputError, ReadOptions};
 use crate::names;
+use crate::{Entries, InputError, ReadOptions};
 
 /// The longest condition. It bounds the recursion.
 const CONDITION_BYTES_MAX: usize = 1_000;
 
 /// A value of `--profile`.
 #[derive(Debug, Clone)]
-pub(in crate::config) struct Profile {
+pub struct Profile {
     name: String,
     /// The prefix of its layer. Without one, it is merged into the base.
-    pub(in crate::config) prefix: Option<String>,
+    pub prefix: Option<String>,
 }
 
 impl Profile {
-    pub(in crate::config) fn parse(text: &str) -> Result<Self, String> {
+    pub fn parse(text: &str) -> Result<Self, String> {
         let (name, prefix) = text.split_once('=').map_or((text, None), |(name, prefix)| (name, Some(prefix)));
         Ok(Self { name: name.to_owned(), prefix: prefix.map(names::folder).transpose()? })
     }
@@ -83,7 +83,7 @@ fn list_of(name: &str) -> Option<&str> {
 }
 
 /// Combines the documents by the selected profiles. Returns `None` if neither the file nor the command has a profile.
-pub(super) fn combine<'a>(
+pub(crate) fn combine<'a>(
     mut documents: Vec<Entries<'a>>,
     options: ReadOptions<'a>,
 ) -> Result<Option<Entries<'a>>, InputError> {
@@ -118,6 +118,7 @@ pub(super) fn combine<'a>(
             if !is_active(&[]) || matching.clone().count() < layers.len() {
                 prefixes = matching.filter_map(|layer| layer.prefix.as_deref()).collect();
             }
+            all.skipped_profile = all.skipped_profile.or(prefixes.is_empty().then_some(line));
             all.notices.push(match prefixes[..] {
                 [] => format!("line {line}: skipped the document of the profile {condition:?}; --profile NAME=PREFIX imports a profile as a layer"),
                 _ => format!("line {line}: the document of the profile {condition:?} goes to {prefixes:?}"),

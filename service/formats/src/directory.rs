@@ -9,22 +9,22 @@ use std::path::{Path, PathBuf};
 use holdfast_api::terminal::printable;
 use holdfast_types::{ConfigKey, limits};
 
-use crate::config::formats::{Entries, InputError, KEYS_MAX};
+use crate::{Entries, InputError, KEYS_MAX};
 
 /// The link to the current files, in a Kubernetes volume and in a synced directory.
-pub(in crate::config) const DATA_LINK: &str = "..data";
+pub const DATA_LINK: &str = "..data";
 /// The permissions of a file with a secret value.
-pub(in crate::config) const PRIVATE_MODE: u32 = 0o600;
+pub const PRIVATE_MODE: u32 = 0o600;
 /// The longest file name of Linux file systems.
 const FILE_NAME_BYTES_MAX: usize = 255;
 /// The names that version control uses.
 const IGNORED: [&str; 3] = [".git", ".hg", ".svn"];
 
 /// Values by their names, which are keys without their prefix.
-pub(in crate::config) type Files = BTreeMap<String, Vec<u8>>;
+pub type Files = BTreeMap<String, Vec<u8>>;
 
 /// Adds each file below `root`, byte for byte.
-pub(super) fn read(root: &Path, bytes_max: u64, entries: &mut Entries<'_>) -> Result<(), InputError> {
+pub(crate) fn read(root: &Path, bytes_max: u64, entries: &mut Entries<'_>) -> Result<(), InputError> {
     let data = root.join(DATA_LINK);
     // Resolving the link once gives the files of one revision.
     let root = if data.is_symlink() { &data } else { root };
@@ -90,7 +90,7 @@ impl DirectoryWalk<'_, '_> {
 }
 
 /// Returns the reason why one of `files` cannot be a file.
-pub(in crate::config) fn obstacle(name: &str, files: &Files) -> Option<&'static str> {
+pub fn obstacle(name: &str, files: &Files) -> Option<&'static str> {
     let folder = format!("{name}/");
     // The rules of keys exclude absolute paths and `..`. They are checked again because a server sent the name.
     if ConfigKey::new(name).is_err() {
@@ -107,11 +107,7 @@ pub(in crate::config) fn obstacle(name: &str, files: &Files) -> Option<&'static 
 }
 
 /// Writes files into a directory that is missing or empty.
-pub(in crate::config) fn export(
-    root: &Path,
-    files: &Files,
-    mode_of: impl Fn(&str) -> Option<u32>,
-) -> Result<(), String> {
+pub fn export(root: &Path, files: &Files, mode_of: impl Fn(&str) -> Option<u32>) -> Result<(), String> {
     for name in files.keys() {
         let is_ignored = name.split('/').any(|segment| IGNORED.contains(&segment));
         if let Some(cause) = obstacle(name, files).or(is_ignored.then_some("version control uses this name"))
@@ -131,7 +127,7 @@ pub(in crate::config) fn export(
 
 /// Creates files in an empty directory, and flushes them to disk. `reuse` gets each name, value and path, and
 /// returns whether it has put a durable file there. Without a mode, the umask applies.
-pub(in crate::config) fn populate<'a>(
+pub fn populate<'a>(
     root: &Path,
     files: impl Iterator<Item = (&'a String, &'a Vec<u8>)>,
     mode_of: impl Fn(&str) -> Option<u32>,

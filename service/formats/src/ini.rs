@@ -1,14 +1,14 @@
 //! Reads INI files as Python's `configparser` does, without interpolation. Each section becomes a folder.
 
-use crate::config::formats::{Assignment, InputError};
+use crate::{Assignment, InputError};
 
 /// Returns the name in a section header.
-pub(super) fn section(line: &str) -> Option<&str> {
+pub(crate) fn section(line: &str) -> Option<&str> {
     let (name, rest) = line.trim().strip_prefix('[')?.split_once(']')?;
     (rest.is_empty() || rest.trim_start().starts_with([';', '#'])).then(|| name.trim())
 }
 
-pub(super) fn parse(text: &str, notices: &mut Vec<String>) -> Result<Vec<Assignment>, InputError> {
+pub(crate) fn parse(text: &str, notices: &mut Vec<String>) -> Result<Vec<Assignment>, InputError> {
     // The indentation of the last name, while its value can continue.
     let mut pairs = Vec::<Assignment>::new();
     let mut folder = String::new();

@@ -6,16 +6,16 @@ use holdfast_api::config::ConfigItem;
 use holdfast_runtime::document::{Syntax, is_ambiguous, parameter, resolve};
 use holdfast_types::{ConfigKey, limits};
 
-use crate::config::formats::tree::{JSON, Member, Node, NodeKind, quote};
-use crate::config::formats::{Entries, InputError, json, toml};
-use crate::config::value;
+use crate::tree::{JSON, Member, Node, NodeKind, quote};
+use crate::value;
+use crate::{Entries, InputError, json, toml};
 
 const TEXT: &str = "text/plain; charset=utf-8";
 /// The hex digits of the parameter `plain`.
 const MASK_DIGITS_MAX: usize = 128;
 
 /// Adds one item for each scalar, list and empty map of a document.
-pub(super) fn flatten(document: &Node, syntax: Syntax, entries: &mut Entries<'_>) -> Result<(), InputError> {
+pub(crate) fn flatten(document: &Node, syntax: Syntax, entries: &mut Entries<'_>) -> Result<(), InputError> {
     let cause =
         "the top level must be a map; to store the file as one value, use `holdfast config put KEY -f FILE`";
     flatten_map(
@@ -101,7 +101,7 @@ fn store(key: &str, node: &Node, syntax: Syntax) -> Result<(Vec<u8>, String), St
     Ok(match &node.kind {
         NodeKind::Text(text) => {
             let inferred = Some(value::media_type([key], text.as_bytes()))
-                .filter(|media| *media != JSON || literal(text).is_none());
+                .filter(|media| *media != JSON || literal(text).is_none_or(|(_, written)| written != **text));
             (text.as_bytes().to_vec(), inferred.unwrap_or(TEXT).to_owned())
         }
         NodeKind::Plain(text) | NodeKind::Null(text) if &**text != "null" => {
@@ -205,51 +205,57 @@ fn inline(
     })
 }
 
-/// Parses a number, a boolean, null or a list, if it has the form that an import stores.
-fn literal(text: &str) -> Option<Node> {
+/// Parses a number, a boolean, null or a list. Returns it with the form that an import stores.
+fn literal(text: &str) -> Option<(Node, String)> {
+    serde_json::from_str::<serde::de::IgnoredAny>(text).ok()?;
     let node =
         json::parse(text).ok().filter(|node| !matches!(node.kind, NodeKind::Map(_) | NodeKind::Text(_)))?;
     let written = inline(&node, Syntax::Json, &mut |text, kind| {
         if kind == Scalar::Literal { text.to_owned() } else { quote(text) }
     });
-    (written.ok()? == text).then_some(node)
+    Some((node, written.ok()?))
 }
 
-/// Returns whether a text is a JSON number, boolean, null or list, in any form.
-pub(super) fn is_literal(text: &str) -> bool {
-    serde_json::from_str::<serde_json::Value>(text)
-        .is_ok_and(|value| !value.is_object() && !value.is_string())
+/// Returns whether an item is a setting that is not a string.
+#[must_use]
+pub fn is_typed(item: &ConfigItem) -> bool {
+    matches!(write(item, Syntax::Json, &mut |_| {}), Ok(Some(_)))
 }
 
-/// Returns the media type with which a new value keeps the type of a setting and its place in the document. It warns if the
-/// value has no such type.
-pub(in crate::config) fn edited_media_type(old: &ConfigItem, value: &[u8], inferred: &str) -> String {
-    let names =
-        parameter(&old.content_type, "names").map(|marks| format!("; names={marks}")).unwrap_or_default();
-    let is_typed = |item: &ConfigItem| matches!(write(item, Syntax::Json, &mut |_| {}), Ok(Some(_)));
-    if inferred != TEXT || !is_typed(old) {
-        return format!("{inferred}{names}");
+/// Returns an item with a new value that a person has typed. It keeps its place in the document, and its type if the value has one.
+#[must_use]
+pub fn edited(old: &ConfigItem, value: Vec<u8>) -> ConfigItem {
+    if !is_typed(old) || old.value.as_ref() == Some(&value) {
+        return ConfigItem { value: Some(value), ..old.clone() };
     }
+    let with = |value: Vec<u8>, media: &str| ConfigItem {
+        value: Some(value),
+        content_type: with_names(media, old),
+        ..old.clone()
+    };
+    // White space around such a value would make `false` true for a program that gets it as a file or a variable.
+    let text = std::str::from_utf8(&value).map(str::trim).ok();
+    let as_json = text.and_then(literal).map(|(_, written)| with(written.into_bytes(), JSON));
     let unquoted = parameter(&old.content_type, "scalar").filter(|syntax| Syntax::of(syntax).is_some());
-    let candidates = [Some(JSON.to_owned()), unquoted.map(|syntax| format!("{TEXT}; scalar={syntax}"))];
-    let fits = |media: &String| is_typed(&value::new_item(String::new(), value.to_vec(), Some(media)));
-    let media = candidates.into_iter().flatten().find(fits).unwrap_or_else(|| {
-        crate::output::warning(&format!(
-            "{:?} becomes a string; write a number, a boolean or a list as JSON, without spaces or a final newline",
-            old.key
-        ));
-        TEXT.to_owned()
-    });
-    media + &names
+    let as_plain =
+        text.zip(unquoted).map(|(text, syntax)| with(text.into(), &format!("{TEXT}; scalar={syntax}")));
+    as_json.or(as_plain.filter(is_typed)).unwrap_or_else(|| with(value, TEXT))
+}
+
+/// Returns a media type that keeps the place of an item in its document.
+#[must_use]
+pub fn with_names(media: &str, old: &ConfigItem) -> String {
+    let names = parameter(&old.content_type, "names").map(|marks| format!("; names={marks}"));
+    media.to_owned() + &names.unwrap_or_default()
 }
 
 /// Returns whether an item stands for an empty map, which is neither a file nor a variable.
-pub(in crate::config) fn is_empty_map(item: &ConfigItem) -> bool {
+pub fn is_empty_map(item: &ConfigItem) -> bool {
     parameter(&item.content_type, "scalar") == Some("map") && item.value.as_deref() == Some(b"{}")
 }
 
 /// Writes an item in a syntax, unless it is a string or binary. `lossy` gets each scalar that becomes a string there.
-pub(super) fn write(
+pub(crate) fn write(
     item: &ConfigItem,
     to: Syntax,
     lossy: &mut impl FnMut(&str),
@@ -260,7 +266,9 @@ pub(super) fn write(
     let node = if is_empty_map(item) {
         return Ok(Some("{}".to_owned()));
     } else if media.split("; names=").next() == Some(JSON) || (from.is_some() && media.starts_with(JSON)) {
-        literal(text)
+        // A file is delivered as it was stored.
+        let is_file = value::media_type([item.key.as_str()], &[]) == JSON;
+        literal(text).filter(|(_, written)| !is_file || written == text).map(|(node, _)| node)
     } else {
         from.map(|_| Node { line: 0, kind: NodeKind::unquoted(text) })
             .filter(|_| text.is_empty() || is_ambiguous(text))

@@ -5,22 +5,22 @@ use std::rc::Rc;
 
 use holdfast_runtime::document::is_ambiguous;
 
-use crate::config::formats::InputError;
+use crate::InputError;
 
 /// The depth of maps and lists in a document.
-pub(super) const NESTING_MAX: usize = 64;
+pub(crate) const NESTING_MAX: usize = 64;
 /// The media type of numbers, booleans, null and lists. It distinguishes them from strings in an export.
-pub(super) const JSON: &str = "application/json";
+pub(crate) const JSON: &str = "application/json";
 
 /// A value with the line on which it starts. A clone shares the children, as a YAML alias does.
 #[derive(Debug, Clone)]
-pub(super) struct Node {
-    pub(super) line: usize,
-    pub(super) kind: NodeKind,
+pub(crate) struct Node {
+    pub(crate) line: usize,
+    pub(crate) kind: NodeKind,
 }
 
 #[derive(Debug, Clone)]
-pub(super) enum NodeKind {
+pub(crate) enum NodeKind {
     Text(Rc<str>),
     /// A number or a boolean whose spelling is valid JSON.
     Literal(Rc<str>),
@@ -35,17 +35,17 @@ pub(super) enum NodeKind {
 
 /// An entry of a map.
 #[derive(Debug, Clone)]
-pub(super) struct Member {
-    pub(super) line: usize,
-    pub(super) name: Rc<str>,
+pub(crate) struct Member {
+    pub(crate) line: usize,
+    pub(crate) name: Rc<str>,
     /// Whether the name is unquoted, and may not be a string.
-    pub(super) is_plain: bool,
-    pub(super) value: Node,
+    pub(crate) is_plain: bool,
+    pub(crate) value: Node,
 }
 
 impl NodeKind {
     /// Classifies an unquoted scalar.
-    pub(super) fn unquoted(text: &str) -> Self {
+    pub(crate) fn unquoted(text: &str) -> Self {
         let is_number = text.starts_with(|c: char| c == '-' || c.is_ascii_digit())
             && serde_json::from_str::<serde::de::IgnoredAny>(text).is_ok();
         match text {
@@ -58,7 +58,7 @@ impl NodeKind {
     }
 
     /// Creates a map, unless a name occurs twice.
-    pub(super) fn map(members: Vec<Member>) -> Result<Self, InputError> {
+    pub(crate) fn map(members: Vec<Member>) -> Result<Self, InputError> {
         let mut lines = HashMap::new();
         for Member { line, name, .. } in &members {
             if let Some(first) = lines.insert(name, line) {
@@ -69,7 +69,7 @@ impl NodeKind {
     }
 }
 
-pub(super) fn check_depth(depth: usize, line: usize) -> Result<(), InputError> {
+pub(crate) fn check_depth(depth: usize, line: usize) -> Result<(), InputError> {
     if depth <= NESTING_MAX {
         return Ok(());
     }
@@ -77,16 +77,16 @@ pub(super) fn check_depth(depth: usize, line: usize) -> Result<(), InputError> {
 }
 
 impl Node {
-    pub(super) fn members(&self) -> Option<&[Member]> {
+    pub(crate) fn members(&self) -> Option<&[Member]> {
         if let NodeKind::Map(members) = &self.kind { Some(members) } else { None }
     }
 
-    pub(super) fn list(&self) -> Option<&[Self]> {
+    pub(crate) fn list(&self) -> Option<&[Self]> {
         if let NodeKind::List(items) = &self.kind { Some(items) } else { None }
     }
 
     /// Returns the text of a scalar that is not null.
-    pub(super) fn text(&self) -> Option<&str> {
+    pub(crate) fn text(&self) -> Option<&str> {
         if let NodeKind::Text(text) | NodeKind::Literal(text) | NodeKind::Plain(text) = &self.kind {
             Some(text)
         } else {
@@ -94,22 +94,22 @@ impl Node {
         }
     }
 
-    pub(super) const fn is_null(&self) -> bool {
+    pub(crate) const fn is_null(&self) -> bool {
         matches!(self.kind, NodeKind::Null(_))
     }
 
-    pub(super) fn get(&self, name: &str) -> Option<&Self> {
+    pub(crate) fn get(&self, name: &str) -> Option<&Self> {
         self.members()?.iter().find(|member| &*member.name == name).map(|member| &member.value)
     }
 }
 
 /// Returns whether YAML needs an escape for a character, in addition to those that JSON escapes.
-pub(super) const fn is_unprintable(c: char) -> bool {
+pub(crate) const fn is_unprintable(c: char) -> bool {
     matches!(c, '\u{7f}'..='\u{9f}' | '\u{2028}' | '\u{2029}' | '\u{feff}' | '\u{fffe}' | '\u{ffff}')
 }
 
 /// Quotes a string so that both JSON and YAML read it.
-pub(super) fn quote(text: &str) -> String {
+pub(crate) fn quote(text: &str) -> String {
     let json = serde_json::Value::from(text).to_string();
     if !json.contains(is_unprintable) {
         return json;
@@ -120,14 +120,14 @@ pub(super) fn quote(text: &str) -> String {
 
 /// Maps byte offsets of a text to line numbers.
 #[derive(Debug)]
-pub(super) struct LineIndex(Vec<usize>);
+pub(crate) struct LineIndex(Vec<usize>);
 
 impl LineIndex {
-    pub(super) fn of(text: &str) -> Self {
+    pub(crate) fn of(text: &str) -> Self {
         Self(text.match_indices('\n').map(|(at, _)| at).collect())
     }
 
-    pub(super) fn line(&self, offset: usize) -> usize {
+    pub(crate) fn line(&self, offset: usize) -> usize {
         self.0.partition_point(|end| *end < offset) + 1
     }
 }

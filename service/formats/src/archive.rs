@@ -20,8 +20,8 @@ use holdfast_types::{ConfigKey, limits};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
-use crate::config::formats::{Fidelity, Input};
-use crate::config::value;
+use crate::value;
+use crate::{Fidelity, Input};
 
 /// The value of `format` in the header.
 const FORMAT: &str = "holdfast-config";
@@ -32,21 +32,24 @@ const NO_HEADER: &str = "missing or invalid export header: expected the output o
 
 /// The first line.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct ExportHeader {
+pub struct ExportHeader {
     format: String,
     version: u64,
     /// The namespace that the items were exported from.
-    pub(super) namespace: String,
+    pub namespace: String,
     /// The revision at which they were read.
-    pub(super) revision: u64,
+    pub revision: u64,
     /// The prefix of their keys.
-    pub(super) prefix: String,
+    pub prefix: String,
     /// The number of items.
-    pub(super) items: u64,
+    pub items: u64,
+    /// The secret prefixes that cover any of them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub secrets: Vec<String>,
 }
 
 impl ExportHeader {
-    pub(super) fn new(namespace: &str, revision: u64, prefix: &str, items: u64) -> Self {
+    pub fn new(namespace: &str, revision: u64, prefix: &str, items: u64) -> Self {
         Self {
             format: FORMAT.to_owned(),
             version: VERSION,
@@ -54,25 +57,26 @@ impl ExportHeader {
             revision,
             prefix: prefix.to_owned(),
             items,
+            secrets: Vec::new(),
         }
     }
 }
 
 /// Formats one line of an export, including the newline.
-pub(super) fn line(document: &impl Serialize) -> String {
+pub fn line(document: &impl Serialize) -> String {
     serde_json::to_string(document).expect("views hold only plain data") + "\n"
 }
 
 /// A fully validated export.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Archive {
+pub struct Archive {
     header: Option<ExportHeader>,
     items: Vec<ConfigItem>,
 }
 
 /// The reason why a file is not a valid export.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum ArchiveError {
+pub enum ArchiveError {
     /// The file cannot be read as text.
     #[error(transparent)]
     Text(#[from] TextError),
@@ -83,7 +87,7 @@ pub(super) enum ArchiveError {
 
 /// The reason why a line is invalid.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum LineError {
+pub enum LineError {
     #[error("{NO_HEADER}")]
     NoHeader,
     #[error("unsupported export version {0}, expected version {VERSION}")]
@@ -155,7 +159,7 @@ impl AddedItem<'_> {
 impl Archive {
     /// Reads and checks a whole export of at most `bytes_max` bytes, and puts `prefix` before its keys. The
     /// items are sorted by key. Without `any_key`, every key must be a path.
-    pub(super) fn read(
+    pub fn read(
         source: impl Read,
         bytes_max: u64,
         prefix: &str,
@@ -182,6 +186,7 @@ impl Archive {
         }
         if let Some(header) = &mut header {
             header.prefix.insert_str(0, prefix);
+            header.secrets.iter_mut().for_each(|secret| secret.insert_str(0, prefix));
             let found = items.len() as u64;
             if found < header.items {
                 return Err(ArchiveError::Line(end, LineError::Count { expected: header.items, found }));
@@ -193,13 +198,13 @@ impl Archive {
 
 impl From<Archive> for Input {
     fn from(Archive { header, items }: Archive) -> Self {
-        let scope = header.map(|header| header.prefix);
-        Self { items, scope, fidelity: Fidelity::Metadata, notices: Vec::new() }
+        let (scope, secrets) = header.map(|header| (header.prefix, header.secrets)).unzip();
+        Self { scope, secrets: secrets.unwrap_or_default(), ..Self::of(items, Fidelity::Metadata) }
     }
 }
 
 /// Returns whether a line is meant as a header, even if it is damaged.
-pub(super) fn is_header(line: &str) -> bool {
+pub fn is_header(line: &str) -> bool {
     line.contains(FORMAT)
         && (line.starts_with(&format!("{{\"format\":\"{FORMAT}\""))
             || serde_json::from_str::<serde_json::Value>(line).is_ok_and(|json| json["format"] == FORMAT))

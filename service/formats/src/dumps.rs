@@ -4,11 +4,11 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use holdfast_types::ConfigKey;
 
-use crate::config::formats::tree::{Member, Node};
-use crate::config::formats::{Entries, InputError, InputFormat};
+use crate::tree::{Member, Node};
+use crate::{Entries, InputError, InputFormat};
 
 /// Returns the format of documents that are more than plain maps.
-pub(super) fn recognize(documents: &[Node]) -> Option<InputFormat> {
+pub(crate) fn recognize(documents: &[Node]) -> Option<InputFormat> {
     let first = documents.first()?;
     if documents.iter().any(|document| is_config_map(document) || listed(document).is_some()) {
         Some(InputFormat::Configmap)
@@ -39,7 +39,7 @@ fn listed(document: &Node) -> Option<&[Node]> {
     document.get("items").filter(|_| matches!(kind(document), Some("List" | "ConfigMapList")))?.list()
 }
 
-pub(super) fn base64(text: &str, line: usize) -> Result<Vec<u8>, InputError> {
+pub(crate) fn base64(text: &str, line: usize) -> Result<Vec<u8>, InputError> {
     let text: String = text.split_ascii_whitespace().collect();
     STANDARD.decode(text).map_err(|_| InputError::at(line, "invalid base64"))
 }
@@ -61,7 +61,7 @@ fn key(entry: &Node) -> Result<&str, InputError> {
 }
 
 /// Adds the `data` and `binaryData` of every ConfigMap, and skips other objects.
-pub(super) fn config_maps(documents: &[Node], entries: &mut Entries<'_>) -> Result<(), InputError> {
+pub(crate) fn config_maps(documents: &[Node], entries: &mut Entries<'_>) -> Result<(), InputError> {
     let mut is_found = false;
     for document in documents {
         for object in listed(document).unwrap_or(std::slice::from_ref(document)) {
@@ -88,7 +88,7 @@ pub(super) fn config_maps(documents: &[Node], entries: &mut Entries<'_>) -> Resu
 }
 
 /// Adds Consul's keys. A folder is a key that ends with `/`, and is skipped unless it has a value.
-pub(super) fn consul(document: &Node, entries: &mut Entries<'_>) -> Result<(), InputError> {
+pub(crate) fn consul(document: &Node, entries: &mut Entries<'_>) -> Result<(), InputError> {
     let cause = "expected the list that `consul kv export` prints";
     for entry in document.list().ok_or_else(|| InputError::at(document.line, cause))? {
         let key = key(entry)?;
@@ -104,7 +104,7 @@ pub(super) fn consul(document: &Node, entries: &mut Entries<'_>) -> Result<(), I
 }
 
 /// Adds etcd's keys: unchanged if any key is accepted, and otherwise without their leading `/`.
-pub(super) fn etcd(document: &Node, entries: &mut Entries<'_>) -> Result<(), InputError> {
+pub(crate) fn etcd(document: &Node, entries: &mut Entries<'_>) -> Result<(), InputError> {
     let invalid = || InputError::at(document.line, "expected the output of `etcdctl get -w json`");
     document.get("header").ok_or_else(invalid)?;
     if let Some(more) = document.get("more").filter(|more| more.text() == Some("true")) {

@@ -1,24 +1,31 @@
-//! The file formats of `config import` and `config export`.
+//! The file formats of `config import` and `config export`, and of the editors of a whole prefix.
 //!
 //! ```text
 //!   json, yaml, toml ──▶ tree ──▶ flattened, or read by `dumps` ──┐
 //!   env, properties, directory ───────────────────────────────────┴─▶ Entries      write: keys ──▶ text
 //! ```
 
+pub mod archive;
 mod detect;
-pub(super) mod directory;
+pub mod directory;
+pub mod document;
+#[cfg(test)]
+mod document_test;
 mod dumps;
 mod env;
 mod ini;
-pub(super) mod json;
-pub(super) mod leaf;
+pub mod json;
+mod layout;
+pub mod leaf;
+pub mod names;
 mod profiles;
 mod properties;
 #[cfg(test)]
 mod tests;
 mod toml;
 mod tree;
-pub(super) mod write;
+pub mod value;
+pub mod write;
 mod yaml;
 
 use std::collections::BTreeMap;
@@ -30,14 +37,12 @@ use clap::ValueEnum;
 use holdfast_api::config::ConfigItem;
 use holdfast_api::terminal::printable;
 use holdfast_api::text::{self, TextError};
-use holdfast_runtime::document::{self, Syntax};
+use holdfast_runtime::document::{Syntax, names as names_of};
 use holdfast_types::limits;
 
-pub(super) use self::env::EnvReader;
-pub(super) use self::profiles::Profile;
-use crate::config::archive::{Archive, ArchiveError};
-use crate::config::value;
-use crate::{names, output};
+pub use self::env::EnvReader;
+pub use self::profiles::Profile;
+use crate::archive::{Archive, ArchiveError};
 
 /// The largest export archive by default. It is held in memory, to be checked before anything is written.
 const ARCHIVE_BYTES_MAX_DEFAULT: u64 = 1 << 30;
@@ -48,7 +53,7 @@ const KEYS_MAX: usize = 1_000_000;
 
 /// The format of an input.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub(super) enum InputFormat {
+pub enum InputFormat {
     /// The output of `holdfast config export`, or lines with only a key and a value
     #[value(alias = "jsonl")]
     Ndjson,
@@ -79,7 +84,7 @@ pub(super) enum InputFormat {
 
 /// The reason why an input cannot be imported.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum InputError {
+pub enum InputError {
     #[error("line {0}: {1}")]
     At(usize, String),
     #[error("{0}")]
@@ -89,6 +94,12 @@ pub(super) enum InputError {
 }
 
 impl InputError {
+    /// Returns the line of the mistake.
+    #[must_use]
+    pub const fn line(&self) -> Option<usize> {
+        if let Self::At(line, _) = self { Some(*line) } else { None }
+    }
+
     fn at(line: usize, cause: impl AsRef<str>) -> Self {
         Self::At(line, printable(cause.as_ref()))
     }
@@ -105,7 +116,7 @@ impl From<ArchiveError> for InputError {
 
 /// The attributes of an item that a format can express. An import compares only those.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Fidelity {
+pub enum Fidelity {
     Values,
     /// Values, and whether each is a string.
     Types,
@@ -117,19 +128,16 @@ pub(super) enum Fidelity {
 
 impl Fidelity {
     /// Returns whether an existing item already is what the input says.
-    pub(super) fn is_same(self, item: &ConfigItem, existing: &ConfigItem) -> bool {
+    pub fn is_same(self, item: &ConfigItem, existing: &ConfigItem) -> bool {
         let has_same_type = item.content_type == existing.content_type;
         item.value == existing.value
             && item.session == existing.session
             && match self {
-                Self::Values => true,
+                Self::Values => !item.content_type.contains("; names=") || has_same_type,
                 Self::Types => {
                     has_same_type || {
                         let meaning = |it: &ConfigItem| {
-                            (
-                                leaf::write(it, Syntax::Yaml, &mut |_| {}),
-                                document::names(&it.key, &it.content_type),
-                            )
+                            (leaf::write(it, Syntax::Yaml, &mut |_| {}), names_of(&it.key, &it.content_type))
                         };
                         meaning(item) == meaning(existing)
                     }
@@ -142,32 +150,74 @@ impl Fidelity {
 
 /// A fully validated input.
 #[derive(Debug)]
-pub(super) struct Input {
+pub struct Input {
     /// The items, sorted by key.
-    pub(super) items: Vec<ConfigItem>,
+    pub items: Vec<ConfigItem>,
     /// The prefix that the input covers completely, if it states one.
-    pub(super) scope: Option<String>,
-    pub(super) fidelity: Fidelity,
+    pub scope: Option<String>,
+    pub fidelity: Fidelity,
     /// Remarks for the user, such as on parts that are skipped.
-    pub(super) notices: Vec<String>,
+    pub notices: Vec<String>,
+    /// The first line of a document that is left out because of its profile.
+    pub skipped_profile: Option<usize>,
+    /// The line of each item, if the format has lines.
+    pub lines: Vec<usize>,
+    /// The prefixes that were marked as secret where the input comes from.
+    pub secrets: Vec<String>,
+    /// Whether its names are those of Java properties, in which `a.b` also stands for the key `a/b`.
+    pub has_dotted_names: bool,
+}
+
+impl Input {
+    /// Creates an input that is not from a file.
+    #[must_use]
+    pub const fn of(items: Vec<ConfigItem>, fidelity: Fidelity) -> Self {
+        Self {
+            items,
+            scope: None,
+            fidelity,
+            notices: Vec::new(),
+            skipped_profile: None,
+            lines: Vec::new(),
+            secrets: Vec::new(),
+            has_dotted_names: false,
+        }
+    }
+
+    /// Returns its items, of which each property has the key and the type of the nested setting that an export writes under its name.
+    #[must_use]
+    pub fn items_over(&self, prefix: &str, present: &[ConfigItem]) -> Vec<ConfigItem> {
+        let keys = std::collections::BTreeSet::from_iter(present.iter().map(|item| item.key.as_str()));
+        let dotted = |item: &ConfigItem| {
+            Some(format!("{prefix}{}", write::property(item.key.strip_prefix(prefix)?, item)))
+        };
+        let nested =
+            present.iter().filter(|_| self.has_dotted_names).filter_map(|item| Some((dotted(item)?, item)));
+        let nested = BTreeMap::from_iter(nested.filter(|(name, _)| !keys.contains(name.as_str())));
+        let adopt = |item: &ConfigItem| match nested.get(&item.key) {
+            Some(old) => leaf::edited(old, item.value.clone().unwrap_or_default()),
+            None => item.clone(),
+        };
+        self.items.iter().map(adopt).collect()
+    }
 }
 
 /// The settings of [`read`].
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct ReadOptions<'a> {
-    pub(super) format: Option<InputFormat>,
+pub struct ReadOptions<'a> {
+    pub format: Option<InputFormat>,
     /// The text to put before every key.
-    pub(super) prefix: &'a str,
-    pub(super) bytes_max: Option<u64>,
+    pub prefix: &'a str,
+    pub bytes_max: Option<u64>,
     /// Whether to accept keys that are not paths.
-    pub(super) any_key: bool,
-    pub(super) profiles: &'a [Profile],
+    pub any_key: bool,
+    pub profiles: &'a [Profile],
 }
 
 /// Reads a file, a directory, or standard input for `-`.
-pub(super) fn read(path: &Path, options: ReadOptions<'_>) -> Result<Input, InputError> {
+pub fn read(path: &Path, stdin: impl Read, options: ReadOptions<'_>) -> Result<Input, InputError> {
     if path == Path::new("-") {
-        return read_file(output::stdin().lock(), "", options);
+        return read_file(stdin, "", options);
     }
     if path.is_dir()
         && options.profiles.is_empty()
@@ -246,8 +296,11 @@ fn read_file(mut source: impl Read, name: &str, options: ReadOptions<'_>) -> Res
                 .collect();
             let parts: Vec<_> =
                 pairs.chunk_by(|a, b| ends.binary_search(&a.line) == ends.binary_search(&b.line)).collect();
-            entries.add_documents(&parts, options, |part, entries| entries.assign(part))?;
-            return Ok(entries.finish(Fidelity::Values));
+            entries.add_documents(&parts, options, |part, entries| entries.assign(part, chosen))?;
+            return Ok(Input {
+                has_dotted_names: chosen == InputFormat::Properties,
+                ..entries.finish(Fidelity::Values)
+            });
         }
         InputFormat::Json | InputFormat::Consul | InputFormat::Etcd => vec![json::parse(&text)?],
         InputFormat::Configmap if detect::first_line(&text).1.starts_with('{') => vec![json::parse(&text)?],
@@ -311,11 +364,12 @@ struct Entries<'a> {
     any_key: bool,
     items: BTreeMap<String, (usize, ConfigItem)>,
     notices: Vec<String>,
+    skipped_profile: Option<usize>,
 }
 
 impl<'a> Entries<'a> {
     const fn new(ReadOptions { prefix, any_key, .. }: ReadOptions<'a>) -> Self {
-        Self { prefix, any_key, items: BTreeMap::new(), notices: Vec::new() }
+        Self { prefix, any_key, items: BTreeMap::new(), notices: Vec::new(), skipped_profile: None }
     }
 
     /// Validates and adds an item. Without a media type, it gets the one that `config put` would infer.
@@ -368,17 +422,31 @@ impl<'a> Entries<'a> {
     }
 
     /// Adds assignments. The last one of a name counts, as for the programs that read such files.
-    fn assign(&mut self, pairs: &[Assignment]) -> Result<(), InputError> {
+    fn assign(&mut self, pairs: &[Assignment], format: InputFormat) -> Result<(), InputError> {
         pairs.iter().cloned().try_for_each(|Assignment { line, name, value }| {
             if let Some((first, _)) = self.items.remove(&format!("{}{name}", self.prefix)) {
                 self.notices.push(format!("line {line}: {name:?} replaces the value on line {first}"));
             }
-            self.add(line, &name, value.into_bytes(), None)
+            // A slash in a property is part of its name, and an export must not turn it into a dot.
+            let slashes = name.matches('/').count();
+            let media = (format == InputFormat::Properties && slashes > 0).then(|| {
+                format!(
+                    "{}; names={}",
+                    value::media_type([name.as_str()], value.as_bytes()),
+                    "j".repeat(slashes)
+                )
+            });
+            self.add(line, &name, value.into_bytes(), media.as_deref())
         })
     }
 
     fn finish(self, fidelity: Fidelity) -> Input {
-        let items = self.items.into_values().map(|(_, item)| item).collect();
-        Input { items, scope: None, fidelity, notices: self.notices }
+        let (lines, items) = self.items.into_values().unzip();
+        Input {
+            notices: self.notices,
+            skipped_profile: self.skipped_profile,
+            lines,
+            ..Input::of(items, fidelity)
+        }
     }
 }

@@ -177,10 +177,10 @@ fn a_directory_is_read_through_its_own_links_only() {
     symlink("..2026", volume.join("..data")).unwrap();
     symlink("..data/sub", volume.join("sub")).unwrap();
     let expected = [".env", "link", "sub/a"].map(|key| (key.to_owned(), b"\xff\r\n".to_vec()));
-    assert_eq!(pairs(&read(volume, ReadOptions::default()).unwrap().items), expected);
+    assert_eq!(pairs(&read(volume, std::io::empty(), ReadOptions::default()).unwrap().items), expected);
     for (target, cause) in [("..", "forms a loop"), ("../..", "leads out of"), ("gone", "No such file")] {
         symlink(target, files.join("sub/bad")).unwrap();
-        let message = read(&files, ReadOptions::default()).unwrap_err().to_string();
+        let message = read(&files, std::io::empty(), ReadOptions::default()).unwrap_err().to_string();
         assert!(message.starts_with("./sub/bad: ") && message.contains(cause), "{message}");
         std::fs::remove_file(files.join("sub/bad")).unwrap();
     }
@@ -237,6 +237,19 @@ fn random_items(random: &mut Random) -> Vec<ConfigItem> {
     items.into_values().collect()
 }
 
+/// A document has a JSON number, boolean, null or list as such, and so without the white space around it.
+fn trim_literal(item: &mut ConfigItem) {
+    let value = item.value.clone().unwrap();
+    let is_literal = serde_json::from_slice::<serde_json::Value>(&value)
+        .is_ok_and(|it| !it.is_object() && !it.is_string());
+    if is_literal
+        && item.content_type == tree::JSON
+        && value::media_type([item.key.as_str()], &[]) != tree::JSON
+    {
+        item.value = Some(value.trim_ascii().to_vec());
+    }
+}
+
 #[test]
 fn an_import_of_an_export_gives_equal_keys_unless_the_export_is_refused() {
     const CASES: u64 = 600;
@@ -246,20 +259,34 @@ fn an_import_of_an_export_gives_equal_keys_unless_the_export_is_refused() {
         let texts = [
             ("a.json", write::json(&items)),
             ("a.yaml", write::yaml(&items)),
-            ("a.env", write::env(&items, &[EnvReader::value_variants()[usize::try_from(seed % 4).unwrap()]])),
+            (
+                "a.env",
+                write::env(
+                    &items,
+                    &[EnvReader::value_variants()[usize::try_from(seed % 4).unwrap()]],
+                    &mut Vec::new(),
+                ),
+            ),
             ("map.yaml", write::config_map(&items, "a")),
         ];
         for (count, (name, text)) in held.iter_mut().zip(texts) {
             let Ok(text) = text else { continue };
             let input = import(name, &text).unwrap_or_else(|error| panic!("seed {seed}: {error}\n{text}"));
-            assert_eq!(pairs(&input.items), pairs(&items), "seed {seed}: {text}");
+            let mut expected = items.clone();
+            if ["a.json", "a.yaml"].contains(&name) {
+                expected.iter_mut().for_each(trim_literal);
+            }
+            assert_eq!(pairs(&input.items), pairs(&expected), "seed {seed}: {text}");
             *count += 1;
         }
         let scratch = tempfile::tempdir().unwrap();
         if seed < 40
             && directory::export(scratch.path(), &pairs(&items).into_iter().collect(), |_| None).is_ok()
         {
-            assert_eq!(pairs(&read(scratch.path(), ReadOptions::default()).unwrap().items), pairs(&items));
+            assert_eq!(
+                pairs(&read(scratch.path(), std::io::empty(), ReadOptions::default()).unwrap().items),
+                pairs(&items)
+            );
             held[4] += 1;
         }
     }
@@ -278,14 +305,17 @@ fn an_export_keeps_types_and_quotes_what_older_yaml_would_misread() {
         write::json(&items[..2]).unwrap(),
         "{\n  \"a\": {\n    \"n\": 1.10,\n    \"s\": \"1.10\"\n  }\n}\n"
     );
-    assert_eq!(write::env(&items, &[EnvReader::Node]).unwrap_err(), "\"a/n\" is not a variable name");
+    assert_eq!(
+        write::env(&items, &[EnvReader::Node], &mut Vec::new()).unwrap_err(),
+        "\"a/n\" is not a variable name"
+    );
 }
 
 #[test]
 fn an_env_export_is_quoted_for_all_its_readers_or_refused() {
     use EnvReader::{Compose, Node, PythonDotenv, Sh};
     let export = |name: &str, value: &str, readers: &[EnvReader]| {
-        write::env(&[value::new_item(name.to_owned(), value.into(), None)], readers)
+        write::env(&[value::new_item(name.to_owned(), value.into(), None)], readers, &mut Vec::new())
     };
     let all = EnvReader::value_variants();
     for (value, quoted) in [

@@ -2,9 +2,9 @@
 
 use java_properties::{LineContent, PropertiesIter};
 
-use crate::config::formats::{Assignment, InputError};
+use crate::{Assignment, InputError};
 
-pub(super) fn parse(text: &str) -> Result<Vec<Assignment>, InputError> {
+pub(crate) fn parse(text: &str) -> Result<Vec<Assignment>, InputError> {
     let prepared = prepare(text);
     let mut pairs = Vec::new();
     for line in PropertiesIter::new(prepared.as_bytes()) {

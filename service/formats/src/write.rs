@@ -1,4 +1,4 @@
-//! Writes items as JSON, YAML, TOML, properties, `.env` or a ConfigMap, such that an import gives the same keys and values.
+//! Writes items as JSON, YAML, TOML, INI, properties, `.env` or a ConfigMap, such that an import gives the same keys and values.
 //!
 //! YAML is not left to a serializer: one would reformat `1.10`, and leave `no` unquoted, which Kubernetes and
 //! other readers of YAML 1.1 take for a boolean.
@@ -10,8 +10,8 @@ use base64::engine::general_purpose::STANDARD;
 use holdfast_api::config::ConfigItem;
 use holdfast_runtime::document::{self, Syntax};
 
-use crate::config::formats::tree::{Node, NodeKind, is_unprintable, quote};
-use crate::config::formats::{EnvReader, env, leaf};
+use crate::tree::{Node, NodeKind, is_unprintable, quote};
+use crate::{EnvReader, env, leaf};
 
 /// The depth of an export's maps. Deeper segments stay joined by `/`.
 const EXPORT_DEPTH: usize = 60;
@@ -28,25 +28,26 @@ fn text(item: &ConfigItem) -> Option<&str> {
     std::str::from_utf8(bytes(item)).ok()
 }
 
-/// Writes a value that is not a string, and warns if it loses its type.
+/// Writes a value that is not a string.
 fn typed(item: &ConfigItem, to: Syntax) -> Result<Option<String>, String> {
-    let mut is_lossy = false;
-    let written = leaf::write(item, to, &mut |_| is_lossy = true);
-    if is_lossy {
-        crate::output::warning(&format!(
+    leaf::write(item, to, &mut |_| {})
+}
+
+/// Returns a warning for each value that loses its type in a syntax.
+#[must_use]
+pub fn lost_types(items: &[ConfigItem], to: Syntax) -> Vec<String> {
+    let is_lossy = |item: &&ConfigItem| {
+        let mut is_lossy = false;
+        drop(leaf::write(item, to, &mut |_| is_lossy = true));
+        is_lossy
+    };
+    let describe = |item: &ConfigItem| {
+        format!(
             "{:?} has an unquoted value such as no, inf or a date, which becomes a string in this format",
             item.key
-        ));
-    }
-    let is_setting =
-        Syntax::of(&item.content_type) == Some(Syntax::Json) && !item.key.to_lowercase().ends_with(".json");
-    if is_setting && written == Ok(None) && text(item).is_some_and(leaf::is_literal) {
-        crate::output::warning(&format!(
-            "{:?} becomes a string; a number, a boolean or a list must be JSON without spaces or a final newline",
-            item.key
-        ));
-    }
-    written
+        )
+    };
+    items.iter().filter(is_lossy).map(describe).collect()
 }
 
 fn string(item: &ConfigItem) -> Result<&str, String> {
@@ -96,7 +97,7 @@ fn nest(items: &[ConfigItem]) -> Result<NestedMap<'_>, String> {
     Ok(root)
 }
 
-pub(in crate::config) fn json(items: &[ConfigItem]) -> Result<String, String> {
+pub fn json(items: &[ConfigItem]) -> Result<String, String> {
     let mut out = String::new();
     json_map(&nest(items)?, "\n", &mut out)?;
     Ok(out + "\n")
@@ -117,7 +118,7 @@ fn json_map(map: &NestedMap<'_>, newline: &str, out: &mut String) -> Result<(), 
     Ok(())
 }
 
-pub(in crate::config) fn toml(items: &[ConfigItem]) -> Result<String, String> {
+pub fn toml(items: &[ConfigItem]) -> Result<String, String> {
     Ok(toml_table(&nest(items)?, "")?.trim_start().to_owned())
 }
 
@@ -138,11 +139,10 @@ fn toml_table(map: &NestedMap<'_>, path: &str) -> Result<String, String> {
 }
 
 /// Writes Java properties in ASCII. As in Spring, names are joined by `.`, and the items of a list have `[0]` and so on.
-pub(in crate::config) fn properties(items: &[ConfigItem]) -> Result<String, String> {
+pub fn properties(items: &[ConfigItem]) -> Result<String, String> {
     let mut pairs = BTreeMap::new();
     for item in items.iter().filter(|item| !leaf::is_empty_map(item)) {
-        let names = document::names(&item.key, &item.content_type);
-        let name = names.iter().fold(String::new(), |path, (name, _)| property_name(&path, name));
+        let name = property(&item.key, item);
         let parsed =
             leaf::write(item, Syntax::Json, &mut |_| {})?.and_then(|text| super::json::parse(&text).ok());
         add_properties(
@@ -166,6 +166,12 @@ pub(in crate::config) fn properties(items: &[ConfigItem]) -> Result<String, Stri
         .collect())
 }
 
+/// Returns the property of an item whose key has this name below its prefix.
+pub(crate) fn property(name: &str, item: &ConfigItem) -> String {
+    let names = document::names(name, &item.content_type);
+    names.iter().fold(String::new(), |path, (name, _)| property_name(&path, name))
+}
+
 fn property_name(path: &str, name: &str) -> String {
     format!("{path}{}{name}", if path.is_empty() || name.starts_with('[') { "" } else { "." })
 }
@@ -186,7 +192,29 @@ fn add_properties(name: String, node: &Node, pairs: &mut BTreeMap<String, String
     }
 }
 
-pub(in crate::config) fn yaml(items: &[ConfigItem]) -> Result<String, String> {
+/// Writes INI, in which the folder of a key is its section.
+pub fn ini(items: &[ConfigItem]) -> Result<String, String> {
+    let mut sections: BTreeMap<&str, String> = BTreeMap::new();
+    for item in items.iter().filter(|item| !leaf::is_empty_map(item)) {
+        let (section, name) = item.key.rsplit_once('/').unwrap_or(("", &item.key));
+        let value = string(item)?;
+        let line = format!("{name} = {}\n", value.replace('\n', "\n    "));
+        let header = if section.is_empty() { String::new() } else { format!("[{section}]\n") };
+        let read = super::ini::parse(&(header + &line), &mut Vec::new());
+        let is_same = read
+            .is_ok_and(|pairs| matches!(&pairs[..], [only] if only.name == item.key && only.value == value));
+        if !is_same || value.contains(['\r', '\0', '\u{feff}']) {
+            return Err(format!("INI cannot hold the name or the value of {:?}", item.key));
+        }
+        sections.entry(section).or_default().push_str(&line);
+    }
+    let write = |(section, lines): (&str, String)| {
+        if section.is_empty() { lines } else { format!("[{section}]\n{lines}") }
+    };
+    Ok(Vec::from_iter(sections.into_iter().map(write)).join("\n"))
+}
+
+pub fn yaml(items: &[ConfigItem]) -> Result<String, String> {
     let mut out = if items.is_empty() { "{}\n" } else { "" }.to_owned();
     yaml_map(&nest(items)?, "", &mut out).map(|()| out)
 }
@@ -219,7 +247,7 @@ fn yaml_map(map: &NestedMap<'_>, indent: &str, out: &mut String) -> Result<(), S
 }
 
 /// Quotes a string, unless every version of YAML reads it as that string.
-fn yaml_scalar(text: &str) -> String {
+pub(crate) fn yaml_scalar(text: &str) -> String {
     const KEYWORDS: [&str; 9] = ["y", "n", "yes", "no", "on", "off", "true", "false", "null"];
     let is_plain = text.starts_with(|c: char| c.is_alphabetic() || c == '/')
         && !text.ends_with(' ')
@@ -229,7 +257,7 @@ fn yaml_scalar(text: &str) -> String {
 }
 
 /// Formats the string after a map key, as a block if it has several lines.
-fn yaml_value(text: &str, indent: &str) -> String {
+pub(crate) fn yaml_value(text: &str, indent: &str) -> String {
     let is_block = text.contains('\n')
         && !text.starts_with(char::is_whitespace)
         && !text.ends_with("\n\n")
@@ -244,7 +272,11 @@ fn yaml_value(text: &str, indent: &str) -> String {
 }
 
 /// Fails unless each of the readers gets every variable unchanged. Without readers, it warns instead where that is safe.
-pub(in crate::config) fn env(items: &[ConfigItem], readers: &[EnvReader]) -> Result<String, String> {
+pub fn env(
+    items: &[ConfigItem],
+    readers: &[EnvReader],
+    warnings: &mut Vec<String>,
+) -> Result<String, String> {
     let line = |item: &ConfigItem| {
         let text = text(item).filter(|text| !text.contains('\0'));
         let text = text.ok_or_else(|| format!("the value of {:?} is binary", item.key))?;
@@ -252,13 +284,13 @@ pub(in crate::config) fn env(items: &[ConfigItem], readers: &[EnvReader]) -> Res
             return env::assignment(&item.key, text, readers);
         }
         let (line, warning) = env::best_assignment(&item.key, text)?;
-        warning.iter().for_each(|warning| crate::output::warning(warning));
+        warnings.extend(warning);
         Ok(line)
     };
     items.iter().filter(|item| !leaf::is_empty_map(item)).map(line).collect()
 }
 
-pub(in crate::config) fn config_map(items: &[ConfigItem], name: &str) -> Result<String, String> {
+pub fn config_map(items: &[ConfigItem], name: &str) -> Result<String, String> {
     if items.iter().map(|item| bytes(item).len()).sum::<usize>() > CONFIG_MAP_BYTES_MAX {
         return Err(format!("a ConfigMap holds at most {CONFIG_MAP_BYTES_MAX} bytes"));
     }

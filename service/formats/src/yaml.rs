@@ -5,8 +5,8 @@ use std::rc::Rc;
 
 use granit_parser::{Event, Parser, ScalarStyle, ScanError, Span, Tag};
 
-use crate::config::formats::tree::{Member, Node, NodeKind, check_depth};
-use crate::config::formats::{InputError, dumps};
+use crate::tree::{Member, Node, NodeKind, check_depth};
+use crate::{InputError, dumps};
 
 /// The size of everything that the aliases of a file expand to.
 const ALIAS_BYTES_MAX: usize = 16 << 20;
@@ -16,10 +16,11 @@ const NODE_BYTES: usize = 32;
 type Events<'a> = dyn Iterator<Item = Result<(Event<'a>, Span), ScanError>> + 'a;
 
 /// Returns the documents that are not empty.
-pub(super) fn parse(text: &str) -> Result<Vec<Node>, InputError> {
+pub(crate) fn parse(text: &str) -> Result<Vec<Node>, InputError> {
     let options = granit_parser::options! { emit_comments: false };
     let events = Box::new(Parser::new_from_str_with_options(text, options));
-    let mut builder = TreeBuilder { events, anchors: HashMap::new(), expanded: 0 };
+    let mut builder =
+        TreeBuilder { events, anchors: HashMap::new(), expanded: 0, is_last_scalar_plain: false };
     let mut documents = Vec::new();
     while let Some(document) = builder.node(0)? {
         documents.extend((!document.is_null()).then_some(document));
@@ -32,6 +33,7 @@ struct TreeBuilder<'a> {
     anchors: HashMap<usize, Node>,
     /// The size that aliases have expanded to so far.
     expanded: usize,
+    is_last_scalar_plain: bool,
 }
 
 impl TreeBuilder<'_> {
@@ -64,6 +66,7 @@ impl TreeBuilder<'_> {
             node.kind
         } else if let Some((text, style)) = event.scalar() {
             let is_plain = matches!(style, ScalarStyle::Plain { .. });
+            self.is_last_scalar_plain = is_plain;
             match event.tag().map(Tag::suffix) {
                 Some("binary") => NodeKind::Binary(dumps::base64(text, line)?.into()),
                 Some("str") => NodeKind::Text(text.into()),
@@ -100,6 +103,14 @@ impl TreeBuilder<'_> {
             else {
                 return Err(InputError::at(line, "a map key must be a scalar"));
             };
+            if name.starts_with(['\u{a0}', '\u{200b}', '\u{2002}', '\u{2003}', '\u{3000}'])
+                && self.is_last_scalar_plain
+            {
+                return Err(InputError::at(
+                    line,
+                    "the line is indented with a special space, as from a web page; use plain spaces",
+                ));
+            }
             let value = self.node(depth)?.ok_or_else(|| InputError::at(line, "a map key has no value"))?;
             let sources = value.list().unwrap_or(std::slice::from_ref(&value));
             if &*name == "<<"

@@ -1,0 +1,240 @@
+//! The next action of a rollout, as a pure function of its replicated state, the consumers' reports and the time.
+//!
+//! It never asks why a process has ended. It counts places:
+//!
+//! 1. A step has places, which are fixed when it begins. Any process of a name fills the place of that name.
+//! 2. A place falls vacant when its consumer goes. It passes to a consumer that has started since the rollout began, and only
+//!    once in a step to an older one, so that a fatal release cannot walk through the fleet.
+//! 3. A place has failed when it falls vacant for the third time, or its health check keeps failing.
+//! 4. The step passes when all places but its tolerance have been healthy for the pause.
+//! 5. The release is withdrawn when a consumer rejects it, when more places than the tolerance have failed, or at the deadline.
+
+mod assign;
+mod describe;
+#[cfg(test)]
+mod tests;
+#[cfg(test)]
+mod world;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_core::domain::{Cohort, Rollout, RolloutOptions, RolloutStep};
+
+use self::describe::{brief, wait, wait_for_pause};
+use super::consumer::{Consumer, UNREADABLE};
+use super::default_pause_ms;
+use super::fleet::{Named, Trial, by_name};
+use super::places::{Gate, Places, reaches};
+
+/// The wait of a manual step that has passed, while its places are healthy.
+pub(super) const CONTINUE: &str = "`holdfast config release continue`";
+const TOLERANCE_PERCENT_DEFAULT: u8 = 10;
+/// The number of vacancies at which a place has failed.
+const VACANCIES_FATAL: i64 = 3;
+
+/// Everything that a decision depends on.
+pub(super) struct Situation<'a> {
+    pub(super) rollout: &'a Rollout,
+    pub(super) options: RolloutOptions,
+    pub(super) places: &'a Places,
+    /// Whether the places are replicated, and so select consumers. Below cluster level 5, only a rank does.
+    pub(super) is_replicated: bool,
+    /// Whether there is a release to go back to.
+    pub(super) has_current: bool,
+    /// Those that follow releases, with those that have gone.
+    pub(super) consumers: &'a [Arc<Consumer>],
+    /// Whether every living consumer is among them.
+    pub(super) is_complete: bool,
+    pub(super) trial: Trial,
+    pub(super) deadline: Duration,
+}
+
+/// The past of the places in the current step. A new leader starts without it, and so begins the pause again.
+#[derive(Clone, Default)]
+pub(super) struct Tally {
+    step: usize,
+    /// By the rank of the consumer that holds or held the place.
+    places: BTreeMap<u64, Occupancy>,
+    has_job_succeeded: bool,
+}
+
+#[derive(Clone, Copy, Default)]
+struct Occupancy {
+    /// Its vacancies are this, and the departures of its consumer.
+    offset: i64,
+    vacancies: i64,
+    is_proved: bool,
+    has_failed: bool,
+}
+
+pub(super) enum Decision {
+    /// Nothing changes until this has happened.
+    Wait(String),
+    SetPlaces(Places),
+    /// Begins the next step, with the consumers up to a rank, or ends the last one.
+    Advance(Option<u64>),
+    Withdraw(Cause, String),
+}
+
+pub(super) enum Cause {
+    Failure(Arc<Consumer>),
+    Death,
+    Deadline,
+}
+
+pub(super) fn decide(situation: &Situation<'_>, tally: &mut Tally) -> Decision {
+    let Situation { rollout, places, trial, deadline, .. } = *situation;
+    if tally.step != rollout.begun {
+        *tally = Tally { step: rollout.begun, ..Tally::default() };
+    }
+    let judge = Judge { situation, names: by_name(situation.consumers, trial), cohort: Cohort::from(places) };
+    let decision = judge.rejection().unwrap_or_else(|| judge.next(tally));
+    let is_overdue = trial.step_began + deadline <= trial.now && !judge.has_passed();
+    if is_overdue && let Decision::Wait(what) = &decision {
+        let step = rollout.begun.max(1);
+        let reason =
+            format!("step {step} missed its deadline of {} while it waited for {what}", brief(deadline));
+        return Decision::Withdraw(Cause::Deadline, reason);
+    }
+    decision
+}
+
+struct Judge<'a> {
+    situation: &'a Situation<'a>,
+    names: BTreeMap<u64, Named<'a>>,
+    cohort: Cohort,
+}
+
+impl Judge<'_> {
+    fn rejection(&self) -> Option<Decision> {
+        let Situation { consumers, trial, .. } = self.situation;
+        let failed =
+            consumers.iter().find(|it| it.has_rejected() && trial.has_reached(it) && self.is_reached(it))?;
+        // The error itself may quote a value, so it enters neither the state nor a log.
+        let what = if failed.report.error.as_deref() == Some(UNREADABLE) { UNREADABLE } else { "failed" };
+        Some(Decision::Withdraw(Cause::Failure(Arc::clone(failed)), format!("{} {what}", failed.report.name)))
+    }
+
+    fn next(&self, tally: &mut Tally) -> Decision {
+        let Situation { rollout, places, is_complete, options, .. } = *self.situation;
+        if rollout.begun < places.step {
+            return Decision::Advance(self.rank_of_next_step());
+        }
+        if !is_complete {
+            return self.note_receivers().unwrap_or_else(|| wait("all consumers to report to the leader"));
+        }
+        if rollout.begun == 0 {
+            return self.end_step();
+        }
+        let pending = if places.step == rollout.begun {
+            self.judge_places(tally)
+        } else {
+            self.fix_places(rollout.begun).map(Decision::SetPlaces).or_else(|| self.judge_jobs(tally))
+        };
+        pending.unwrap_or_else(|| {
+            if !options.is_manual || self.has_gate(Gate::Continued) {
+                self.end_step()
+            } else if self.has_gate(Gate::Passed) {
+                wait(CONTINUE)
+            } else {
+                Decision::SetPlaces(Places { step: rollout.begun, gate: Gate::Passed, ..places.clone() })
+            }
+        })
+    }
+
+    fn has_gate(&self, gate: Gate) -> bool {
+        let Situation { rollout, places, .. } = self.situation;
+        places.step == rollout.begun && places.gate == gate
+    }
+
+    /// Returns whether a manual step has passed once. It then has no deadline, but ends only while its places are healthy.
+    fn has_passed(&self) -> bool {
+        self.has_gate(Gate::Passed) || self.has_gate(Gate::Continued)
+    }
+
+    fn is_reached(&self, process: &Consumer) -> bool {
+        reaches(self.situation.rollout, &self.cohort, process.rank, &process.report)
+    }
+
+    /// The places of the next step are stored before it begins, so that no leader can miss a consumer that it kills.
+    fn end_step(&self) -> Decision {
+        let next = self.fix_places(self.situation.rollout.begun + 1);
+        next.map_or_else(|| Decision::Advance(self.rank_of_next_step()), Decision::SetPlaces)
+    }
+
+    fn rank_of_next_step(&self) -> Option<u64> {
+        let Situation { rollout, places, is_replicated, .. } = *self.situation;
+        let Some(&RolloutStep::Percent(percent @ ..100)) = rollout.steps.get(rollout.begun) else {
+            return None;
+        };
+        // Without consumers to choose from, it is that share of all possible names.
+        let last =
+            places.rank_max.or(places.holders.last().copied()).unwrap_or(u64::MAX / 100 * u64::from(percent));
+        (!is_replicated).then_some(last)
+    }
+
+    /// Decides for a step that selects no consumer that follows releases. Returns `None` if it has passed.
+    fn judge_jobs(&self, tally: &mut Tally) -> Option<Decision> {
+        let Situation { rollout, consumers, has_current, trial, .. } = *self.situation;
+        let step = &rollout.steps[rollout.begun - 1];
+        tally.has_job_succeeded |=
+            consumers.iter().any(|job| trial.has_succeeded(job) && self.is_reached(job));
+        let has_followers = self.names.values().any(Named::is_present);
+        let needs_evidence = has_followers || (has_current && rollout.steps.len() > 1);
+        if needs_evidence && !tally.has_job_succeeded {
+            return Some(wait(&format!("a running consumer that the step {step} selects")));
+        }
+        // Without any consumer, only a pause that the caller has chosen is kept.
+        let is_default = rollout.pause_ms == default_pause_ms(rollout.steps.len() > 1);
+        let rest = (trial.step_began + trial.pause).saturating_duration_since(trial.now);
+        (!rest.is_zero() && (needs_evidence || !is_default)).then(|| wait_for_pause(rest))
+    }
+
+    /// Applies the rules to the places. Returns `None` if the step has passed.
+    fn judge_places(&self, tally: &mut Tally) -> Option<Decision> {
+        let Situation { places, options, .. } = *self.situation;
+        let held = Vec::from_iter(places.holders.iter().map(|rank| (*rank, self.update(*rank, tally))));
+        let percent = options.tolerance_percent.unwrap_or(TOLERANCE_PERCENT_DEFAULT);
+        let tolerance = held.len() * usize::from(percent) / 100;
+        let failed = Vec::from_iter(held.iter().filter(|(_, place)| place.has_failed).map(|(rank, _)| *rank));
+        if tolerance < failed.len() {
+            return Some(self.withdrawal(&failed, held.len(), tolerance));
+        }
+
+        let open =
+            Vec::from_iter(held.iter().copied().filter(|(_, place)| !place.is_proved && !place.has_failed));
+        let allowed = (tolerance + places.spare).min(held.len().saturating_sub(1));
+        if open.len() + failed.len() <= allowed {
+            return None;
+        }
+        let changed = self.pass_on(&open, tally);
+        if changed != *places {
+            return Some(Decision::SetPlaces(changed));
+        }
+        Some(self.describe_wait(&open, allowed.saturating_sub(failed.len()), held.len()))
+    }
+
+    /// Adds the reports of a place's consumer to its past.
+    fn update(&self, rank: u64, tally: &mut Tally) -> Occupancy {
+        let named = self.names.get(&rank);
+        let is_present = named.is_some_and(Named::is_present);
+        let departures = named.map(Named::departures);
+        let offset = i64::from(!is_present) - departures.unwrap_or(0);
+        let place = tally.places.entry(rank).or_insert(Occupancy { offset, ..Occupancy::default() });
+        place.vacancies = place.vacancies.max(place.offset + departures.unwrap_or(0));
+        place.is_proved |= named.is_some_and(Named::is_proved);
+        if self.has_passed() {
+            place.is_proved = named.is_some_and(Named::is_proved_now);
+        }
+        if self.has_passed() && place.is_proved {
+            // The wait can last for days, in which ordinary restarts must not add up.
+            place.offset -= place.vacancies;
+            place.vacancies = 0;
+        }
+        place.has_failed |=
+            VACANCIES_FATAL <= place.vacancies || named.and_then(Named::ill_process).is_some();
+        *place
+    }
+}
