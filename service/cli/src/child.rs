@@ -3,16 +3,27 @@
 use std::io;
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::process::{Command, ExitCode, ExitStatus};
+use std::time::Duration;
 
 use rustix::process::{Pid, Signal, WaitOptions, getpid, kill_process, wait};
 use tokio::signal::unix::{SignalKind, signal};
+use tokio::time::timeout;
 
 use crate::lock_run::reexec;
 use crate::lock_run::signals::{ForwardedSignal, Signals};
 use crate::lock_run::terminal::ControllingTerminal;
 
-/// The signals with which a user or a platform stops a program.
-const STOPS: [Signal; 4] = [Signal::HUP, Signal::INT, Signal::KILL, Signal::TERM];
+/// The signals with which a user or a platform asks a program to stop.
+const STOPS: [Signal; 3] = [Signal::HUP, Signal::INT, Signal::TERM];
+/// The time by which a signal for the whole process group can reach this process after it has ended the program.
+const SIGNAL_DELAY: Duration = Duration::from_millis(20);
+
+/// The end of a program.
+pub(crate) struct Ended {
+    pub(crate) status: ExitStatus,
+    /// Whether it was asked to stop. Its status then says nothing about its work.
+    pub(crate) was_stopped: bool,
+}
 
 /// Returns a command to which the program and its arguments must be added. The program is killed if this process is.
 pub(crate) fn command() -> Command {
@@ -22,22 +33,32 @@ pub(crate) fn command() -> Command {
 }
 
 /// Runs such a command to its end. The thread that calls this must live as long.
-pub(crate) async fn run(mut command: Command) -> io::Result<ExitStatus> {
+pub(crate) async fn run(mut command: Command) -> io::Result<Ended> {
     let mut signals = Signals::catch()?;
     let mut exits = signal(SignalKind::child())?;
     let mut alarms = signal(SignalKind::alarm())?;
     let child = Pid::from_child(&command.spawn()?);
+    // SIGHUP often asks for a reload.
+    let asks_to_stop =
+        |received: ForwardedSignal| received.is_termination() && received != ForwardedSignal::Hup;
+    let mut was_stopped = false;
     loop {
         // As the first process of a container, this inherits the orphans too.
         while let Some((ended, status)) = wait(WaitOptions::NOHANG)? {
             if ended == child {
-                return Ok(ExitStatus::from_raw(status.as_raw()));
+                let status = ExitStatus::from_raw(status.as_raw());
+                was_stopped |=
+                    is_stop(status) || timeout(SIGNAL_DELAY, signals.next()).await.is_ok_and(asks_to_stop);
+                return Ok(Ended { status, was_stopped });
             }
         }
         tokio::select! {
             _ = exits.recv() => {}
             _ = alarms.recv() => kill_process(child, Signal::ALARM).unwrap_or_default(),
-            received = signals.next() => forward(received, child),
+            received = signals.next() => {
+                was_stopped |= asks_to_stop(received);
+                forward(received, child);
+            }
         }
     }
 }
@@ -55,8 +76,8 @@ fn forward(received: ForwardedSignal, child: Pid) {
     }
 }
 
-/// Returns whether a program was stopped from outside. Shells and the JVM report that as 128 plus the signal.
-pub(crate) fn was_stopped(status: ExitStatus) -> bool {
+/// Returns whether such a signal has ended a program. Shells and the JVM report that as 128 plus the signal.
+fn is_stop(status: ExitStatus) -> bool {
     let number = status.signal().or(status.code().map(|code| code - 128));
     STOPS.iter().any(|stop| Some(stop.as_raw()) == number)
 }
@@ -64,7 +85,8 @@ pub(crate) fn was_stopped(status: ExitStatus) -> bool {
 /// Ends this process as the program has ended, or returns the code for that.
 pub(crate) fn end_like(status: ExitStatus) -> ExitCode {
     // A service manager distinguishes such a signal from an exit code.
-    if let Some(number) = status.signal().filter(|_| was_stopped(status)) {
+    if let Some(number) = status.signal().filter(|number| is_stop(status) || *number == Signal::KILL.as_raw())
+    {
         drop(Command::new(reexec::PROGRAM).arg(reexec::RAISE).arg(number.to_string()).exec());
     }
     let code = status.code().or(status.signal().map(|number| 128 + number));

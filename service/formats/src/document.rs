@@ -210,6 +210,12 @@ impl Document {
                 "a Spring profile is a layer of its own; edit it under another prefix",
             ));
         }
+        if let Some(line) = nested_yaml_line(text).filter(|_| self.format == DocumentFormat::Properties) {
+            return Err(InputError::at(
+                line,
+                "this looks like YAML, but the document has the format properties",
+            ));
+        }
         // A failed paste or script is more likely than the wish to delete everything.
         if items.is_empty() && self.shown.len() > 1 {
             return Err(InputError::at(
@@ -220,16 +226,19 @@ impl Document {
         let mut missing = BTreeMap::from_iter(&self.shown);
         let mut changes = Vec::new();
         let has_secrets = self.has_secrets();
-        for (item, line) in items.into_iter().zip(lines) {
+        for (mut item, line) in items.into_iter().zip(lines) {
             let old = missing.remove(&item.key);
+            if old.is_none() && self.format == DocumentFormat::Properties {
+                item.key = self.nested(&item.key).unwrap_or(item.key);
+            }
             if old.is_some_and(|old| {
                 (&old.read.value, &old.read.content_type) == (&item.value, &item.content_type)
             }) {
                 continue;
             }
-            if has_secrets
-                && String::from_utf8_lossy(item.value.as_deref().unwrap_or_default()).contains(MASK)
-            {
+            // A mark may have been removed since the text was written.
+            let value = String::from_utf8_lossy(item.value.as_deref().unwrap_or_default());
+            if value == MASK || (has_secrets && value.contains(MASK)) {
                 let cause = format!(
                     "{:?} would get the text {MASK}; a masked value cannot be moved or changed in part",
                     item.key
@@ -255,6 +264,19 @@ impl Document {
         changes.extend(missing.into_values().map(deleted));
         changes.retain(|change| change.old != change.new);
         Ok(Edit { changes, notices })
+    }
+
+    /// Returns the key of a new property in the deepest folder that the text shows with dots.
+    fn nested(&self, name: &str) -> Option<String> {
+        let keys =
+            self.shown.iter().filter(|(shown, it)| **shown != it.stored.key).map(|(_, it)| &it.stored.key);
+        let folders = keys.flat_map(|key| key.match_indices('/').map(|(slash, _)| &key[..=slash]));
+        let folder =
+            folders.filter(|folder| name.starts_with(&folder.replace('/', "."))).max_by_key(|it| it.len())?;
+        let rest = &name[folder.len()..];
+        (!rest.is_empty())
+            .then(|| format!("{folder}{}", rest.replace('.', "/")))
+            .filter(|key| crate::names::key(key).is_ok())
     }
 
     /// Returns a key with its edited value. It keeps what the text does not show.
@@ -286,6 +308,16 @@ impl Document {
         }
         Self::new(&Vec::from_iter(items.into_values()), self.format, |_| false).text
     }
+}
+
+/// Returns the first line that is only a name with a colon, above an indented one.
+fn nested_yaml_line(text: &[u8]) -> Option<usize> {
+    let text = String::from_utf8_lossy(text);
+    let opens_map = |line: &str| {
+        line.trim_end().strip_suffix(':').is_some_and(|name| !name.contains(['=', ' ', '#', '!']))
+    };
+    let mut pairs = text.lines().zip(text.lines().skip(1));
+    Some(1 + pairs.position(|(line, next)| opens_map(line) && next.starts_with(' '))?)
 }
 
 fn masked(item: &ConfigItem, mask: &str) -> ConfigItem {

@@ -153,3 +153,15 @@ fn a_text_without_keys_or_with_a_profile_is_refused_and_a_new_secret_is_masked()
     let after = document.text_after(&changes, is_secret);
     assert!(after != document.text && !after.contains("typed"), "{after}");
 }
+
+#[test]
+fn a_new_property_joins_its_folder_and_neither_yaml_nor_a_mask_is_saved_as_one() {
+    let items =
+        ["db/user", "log.level"].map(|key| crate::value::new_item(key.to_owned(), "old".into(), None));
+    let document = Document::new(&items, DocumentFormat::Properties, |_| false);
+    let edit = document.edit(format!("{}db.host=h\nlog.file=f\n", document.text).as_bytes()).unwrap();
+    assert_eq!(Vec::from_iter(edit.changes.iter().map(|change| &*change.key)), ["db/host", "log.file"]);
+    for text in ["a=1\ndb:\n  user: new\n", "a=1\ndb.user=(secret)\n"] {
+        assert_eq!(document.edit(text.as_bytes()).unwrap_err().line(), Some(2), "{text}");
+    }
+}

@@ -17,6 +17,7 @@ use crate::config::import::plan::{ImportPlan, ImportStep};
 use crate::config::item::list_all;
 use crate::config::prefix::describe_prefix;
 use crate::config::secret::ShowSecrets;
+use crate::config::syntax::SyntaxArg;
 use crate::target::ClientTarget;
 use crate::{confirm, names, output};
 
@@ -29,6 +30,7 @@ pub(super) struct DocumentEdit<'a> {
     pub(super) prefix: &'a str,
     pub(super) format: Option<DocumentFormat>,
     pub(super) secrets: ShowSecrets,
+    pub(super) syntax: SyntaxArg,
     pub(super) is_confirmed: bool,
     pub(super) message: &'a str,
 }
@@ -97,6 +99,14 @@ impl DocumentEdit<'_> {
         diff(&document.text, &after, [name, name]).lines().for_each(output::notice);
 
         let with_line = |fatal| with_line(fatal, prefix, &edit.changes);
+        for Change { key, old, new, .. } in &edit.changes {
+            let Some(ConfigItem { content_type, value: Some(value), .. }) = new else { continue };
+            let old = async { old.as_ref()?.value.clone() };
+            self.syntax
+                .check(&format!("{prefix}{key}"), content_type, value, old)
+                .await
+                .map_err(with_line)?;
+        }
         let steps = |revision_of: &dyn Fn(&Change) -> u64| ImportPlan {
             steps: edit.changes.iter().map(|change| step(prefix, change, revision_of(change))).collect(),
             ..ImportPlan::default()

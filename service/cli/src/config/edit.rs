@@ -60,7 +60,7 @@ pub(super) async fn edit(args: EditArgs, target: &ClientTarget) -> Result<(), Fa
     let EditArgs { key, format, secrets, yes, content_type, any, syntax, message } = args;
     if format.is_some() || key.is_empty() || (key.ends_with('/') && !any.any_key) {
         let message = message.message.as_deref().unwrap_or_default();
-        let request = DocumentEdit { prefix: &key, format, secrets, is_confirmed: yes, message };
+        let request = DocumentEdit { prefix: &key, format, secrets, syntax, is_confirmed: yes, message };
         return Box::pin(request.run(target)).await;
     }
     any_key::check_written(&key, any.any_key)?;

@@ -179,6 +179,13 @@ pub(crate) async fn submit(Extension(context): WithContext) -> Result<Response> 
     notices.extend(
         managed.map(|(key, manager)| format!("{key} is managed by {manager}, which may undo the change")),
     );
+    for new in edit.changes.iter().filter_map(|change| change.new.as_ref()) {
+        let checked = holdfast_runtime::document::check_syntax(
+            &new.content_type,
+            new.value.as_deref().unwrap_or_default(),
+        );
+        notices.extend(checked.err().map(|why| format!("the value of {} is {why}", new.key)));
+    }
     let diff = Diff::of_texts(&context, &document.text, &after).await?;
     page.review = Some(Review { diff, keys: edit.changes.len(), notices, digest: reviewed });
     Ok(Screen::new("Review changes", &page).into_response())

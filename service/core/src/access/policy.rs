@@ -178,10 +178,9 @@ impl Policy {
         })
     }
 
-    /// Returns whether a reader's reports count in the rollouts of a prefix. All do, until a binding gives the verb `report` there.
+    /// Returns the verb that a consumer of the releases of a prefix needs: `read`, until a binding gives `report` there.
     #[must_use]
-    pub fn counts_reports(&self, requester: &Requester, namespace: &NamespaceName, prefix: &str) -> bool {
-        let Some(principal) = requester.principal().filter(|_| requester.is_enforced) else { return true };
+    pub fn consumer_verb(&self, namespace: &NamespaceName, prefix: &str) -> Verb {
         let wanted = NamePattern::Prefix(prefix.to_owned());
         let reports = |rule: &Rule| rule.verb == Verb::Report && rule.name.covers(&wanted);
         let is_bound = |role: &str| {
@@ -194,8 +193,7 @@ impl Policy {
             matches!(&record.spec, Spec::Role(role) if role.rules.iter().any(reports))
                 && is_bound(record.name.as_str())
         });
-        let need = Need::prefix(namespace, Verb::Report, Resource::Keys, prefix);
-        !is_restricted || self.granted_by(principal, &need).is_some()
+        if is_restricted { Verb::Report } else { Verb::Read }
     }
 
     /// Checks the requester's credential. Returns its principal, or `None` for the admin token.

@@ -33,6 +33,8 @@ pub enum AccessRequest<'a> {
     Key(&'a NamespaceName, &'a ConfigKey),
     /// A list of the keys or locks with a prefix.
     Prefix(&'a NamespaceName, Resource, &'a str),
+    /// A report of a consumer that follows the releases of a prefix.
+    Report(&'a NamespaceName, &'a str),
     /// A read of a lock or an election.
     Lock(&'a LockRef),
     /// A read of a claim or a lock set.
@@ -82,6 +84,12 @@ impl AccessRequest<'_> {
             Self::Prefix(namespace, resource, prefix) => {
                 needs(&[Need::prefix(namespace, Verb::Read, *resource, prefix)])
             }
+            Self::Report(namespace, prefix) => needs(&[Need::prefix(
+                namespace,
+                policy.consumer_verb(namespace, prefix),
+                Resource::Keys,
+                prefix,
+            )]),
             Self::Watch(Subject::Config { namespace, prefixes }) => {
                 if let Some(key) = prefixes.exact_key() {
                     return needs(&[Need::key(namespace, Verb::Read, key)]);
@@ -105,7 +113,7 @@ impl AccessRequest<'_> {
             Self::Privileged { action, .. } => (action, AuditLevel::Admin),
             Self::Renew(_) => ("keepalive", AuditLevel::All),
             Self::Watch(_) | Self::EtcdWatch(_) => ("watch", AuditLevel::All),
-            Self::Prefix(..) => ("list", AuditLevel::All),
+            Self::Prefix(..) | Self::Report(..) => ("list", AuditLevel::All),
             Self::Key(..)
             | Self::EtcdRead(..)
             | Self::Lock(_)
@@ -209,6 +217,7 @@ impl fmt::Display for AccessRequest<'_> {
             Self::EtcdWatch(watch) => write!(f, "{}/keys/{}", watch.namespace, span_text(&watch.span)),
             Self::Key(namespace, key) => write!(f, "{namespace}/keys/{key}"),
             Self::Prefix(namespace, resource, prefix) => write!(f, "{namespace}/{resource}/{prefix}*"),
+            Self::Report(namespace, prefix) => write!(f, "{namespace}/keys/{prefix}*"),
             Self::Lock(LockRef { namespace, lock }) => match lock.as_election() {
                 Some(election) => write!(f, "{namespace}/elections/{election}"),
                 None => write!(f, "{namespace}/locks/{lock}"),

@@ -69,12 +69,6 @@ impl Service {
         namespace: NamespaceName,
         report: ConsumerReport,
     ) -> Result<Revised<Delivery>> {
-        let mut report = report;
-        let last = report.prefixes.last().map_or("", String::as_str);
-        let counts = self.policy().counts_reports(caller.requester(), &namespace, last);
-        let is_stale = report.stale;
-        // Such a consumer gets its release like any other, but the leader records nothing.
-        report.stale |= !counts;
         let record = RecordReport(namespace, AsJson(report));
         let RecordReport(namespace, AsJson(report)) = &record;
         let began = Instant::now();
@@ -82,10 +76,13 @@ impl Service {
             self.require(caller, AccessRequest::Prefix(namespace, Resource::Keys, prefix)).await?;
         }
 
-        let changed = if is_stale {
+        // One that got releases without being counted would let a fatal one pass.
+        if let Some(prefix) = report.prefixes.last().filter(|_| report.released && !report.stale) {
+            self.require(caller, AccessRequest::Report(namespace, prefix)).await?;
+        }
+
+        let changed = if report.stale {
             self.check_has_state().map(|()| Revision::ZERO)
-        } else if !counts {
-            self.confirmed_revision(caller).await
         } else {
             self.on_leader(caller, &record).await
         }?;

@@ -154,7 +154,9 @@ async fn a_document_with_a_mistake_or_a_conflict_writes_nothing_and_is_kept() ->
             .status
             .success()
     );
+    put(&shell, "app/zz.json", r#"{"a":1}"#)?;
     for (editor, code, cause) in [
+        ("sed -i 's/1}/1/' \"$1\"", FAILED, "--allow-invalid"),
         ("sed -i 's/port:/host:/' \"$1\"", FAILED, "line 4"),
         ("sed -i 's/5432/many/' \"$1\"", FAILED, "line 4"),
         ("sed -i 's/password/passwd/' \"$1\"", FAILED, "line 3"),

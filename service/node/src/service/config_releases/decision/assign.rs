@@ -98,6 +98,8 @@ impl Judge<'_> {
                 let next = newcomers.next().or_else(|| elders.next());
                 if next.is_none() && changed.holders.len() > 1 {
                     changed.holders.remove(&rank);
+                    // Nor was its replacement growth.
+                    changed.spare = changed.spare.saturating_sub(1);
                 }
                 next
             } else if is_gone || is_stuck {

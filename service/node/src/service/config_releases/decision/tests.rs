@@ -256,6 +256,20 @@ fn bad_if_it_kills_the_consumers_of_a_later_step() {
 }
 
 #[test]
+fn bad_if_it_kills_the_consumers_that_have_just_replaced_others() {
+    for second in [42, 50, 58] {
+        let script = |world: &mut World| {
+            if is_at(world, (1, second)) {
+                let ended = world.kill(|it| it.tested == 0);
+                replace(world, ended, false);
+            }
+            world.kill(|it| it.tested > 0 && it.report.name.starts_with("new-"));
+        };
+        expect(World::new(4, &[20]), End::Deadline, script);
+    }
+}
+
+#[test]
 fn bad_if_it_fails_the_health_checks_of_its_share() {
     for is_replicated in [true, false] {
         let mut world = World::new(10, &[20]);

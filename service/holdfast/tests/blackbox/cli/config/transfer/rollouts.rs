@@ -279,7 +279,19 @@ async fn a_job_has_no_child_and_its_exit_code_decides_a_rollout() -> Result<()> 
     ensure!(job("read -r children </proc/$$/task/$$/children; test -z \"$children\"")?.success());
     assert_eq!(job("kill $$")?.signal(), Some(rustix::process::Signal::TERM.as_raw()));
     assert_eq!(job("trap 'exit 3' ALRM; kill -ALRM $PPID; while sleep 0.1; do :; done")?.code(), Some(3));
-    for (mode, outcome) in [("fatal", "withdrawn:  v2"), ("better", "current:    v3")] {
+    // A program that was asked to stop is no evidence, however it ends.
+    release(&shell, "unproved")?;
+    shell.text(&config("release rollout app/ --step job=yes --pause 1h"))?;
+    for script in [
+        "trap 'exit 0' TERM; kill $PPID; while sleep 0.1; do :; done",
+        "trap 'exit 1' TERM; kill $PPID; while sleep 0.1; do :; done",
+    ] {
+        job(script)?;
+    }
+    status_shows(&shell, "a running consumer that the step job=yes selects").await?;
+    job("kill -KILL $$")?;
+    status_shows(&shell, "withdrawn:  v2").await?;
+    for (mode, outcome) in [("fatal", "withdrawn:  v3"), ("better", "current:    v4")] {
         release(&shell, mode)?;
         shell.text(&config("release rollout app/ --step job=yes --pause 0"))?;
         poll(outcome, Duration::from_secs(60), async || {
@@ -295,7 +307,7 @@ async fn a_job_has_no_child_and_its_exit_code_decides_a_rollout() -> Result<()> 
 }
 
 #[tokio::test]
-async fn once_the_verb_report_is_bound_other_readers_withdraw_nothing() -> Result<()> {
+async fn once_the_verb_report_is_bound_other_readers_cannot_follow_releases() -> Result<()> {
     let cluster = Cluster::start_secure(1, AccessMode::Enforced).await?;
     let rules = vec![Rule { verb: Verb::Report, resource: Resource::Keys, name: "app/*".to_owned() }];
     cluster.put_record(&Role { name: "consumer".to_owned(), rules, managed_by: None }).await?;
@@ -310,19 +322,13 @@ async fn once_the_verb_report_is_bound_other_readers_withdraw_nothing() -> Resul
     let viewer = shell_of("viewer").await?;
     let consumer = shell_of("consumer").await?;
     let scratch = Scratch::new()?;
-    let [folder, other, log, other_log] =
-        ["conf", "other", "log", "other-log"].map(|name| scratch.path().join(name));
+    let [folder, log] = ["conf", "log"].map(|name| scratch.path().join(name));
     release_first(&admin)?;
+    let denied = viewer.run(&config("exec app/ --released -- true"))?;
+    ensure!(String::from_utf8_lossy(&denied.stderr).contains("lacks report"), "{denied:?}");
+    viewer.text(&config("exec app/ -- true"))?;
     let _counted = Running::sync(&consumer, &folder, &log, &["--released"])?;
-    let _ignored =
-        Running::sync(&viewer, &other, &other_log, &["--released", "--check", "grep good {}/mode"])?;
-    contains(&other.join("mode"), "good").await?;
-    status_shows(&admin, "1 of 1 up to date").await?;
-    release(&admin, "better")?;
-    admin.text(&config("release rollout app/ --pause 0 --manual --wait=1m"))?;
-    contains(&other_log, "the check failed").await?;
-    admin.text(&config("release continue app/ --wait=1m"))?;
-    status_shows(&admin, "current:    v2").await
+    status_shows(&admin, "1 of 1 up to date").await
 }
 
 #[tokio::test]
