@@ -14,6 +14,7 @@ from fixture import ENFORCED, SETUP, BrowserTest
 from playwright.sync_api import expect
 
 NODE = Path(playwright.__file__).parent / "driver/node"
+SERVICE = "service{:02}:\n  host: old.internal\n  password: hunter2\n  zones:\n    - a\n"
 PUBLISHER = "Publisher <b>One</b>"
 
 
@@ -161,8 +162,7 @@ class Publishing(BrowserTest):
 
     def import_file(self, prefix):
         """Imports and releases a file of 200 lines."""
-        service = "service{:02}:\n  host: old.internal\n  password: hunter2\n  port: 80\n  zones: [a, b]\n"
-        text = "".join(service.format(n) for n in range(40))
+        text = "".join(SERVICE.format(n) for n in range(40))
         variables = os.environ | {"HOLDFAST_CA_FILE": SETUP["enforced"]["ca"], "HOLDFAST_TOKEN": ENFORCED.admin}
         for words in (
             ["import", "--prefix", prefix, "--format", "yaml"],
@@ -205,13 +205,13 @@ class Publishing(BrowserTest):
         self.log_in("corp", "u1", "document?prefix=busy/")
         self.replace("service01:", "service00:")
         self.shows("#mistake", "line 6")
-        self.replace("service00:\n  host: old.internal\n  password: hunter2\n  port: 80\n  zones: [a, b]\nservice00", "service01")
-        self.shows("#review h2", "4 keys change")
+        self.replace(SERVICE.format(0) + "service00", "service01")
+        self.shows("#review h2", "3 keys change")
         ENFORCED.put("busy/service00/host", b"theirs")
         self.press("Save")
         self.shows("#mistake", "busy/service00/host")
         self.assertNotIn("service00", self.page.get_by_label("Keys").input_value())
-        self.assertEqual(ENFORCED.call("GET", "config/busy/service00/port"), b"80")
+        self.assertEqual(ENFORCED.call("GET", "config/busy/service00/password"), b"hunter2")
 
 
 if __name__ == "__main__":
