@@ -13,8 +13,8 @@ use crate::lock_run::reexec;
 use crate::lock_run::signals::{ForwardedSignal, Signals};
 use crate::lock_run::terminal::ControllingTerminal;
 
-/// The signals with which a user or a platform asks a program to stop.
-const STOPS: [Signal; 3] = [Signal::HUP, Signal::INT, Signal::TERM];
+/// The signals with which a user or a platform asks a program to stop, or the reader of its output does.
+const STOPS: [Signal; 4] = [Signal::HUP, Signal::INT, Signal::PIPE, Signal::TERM];
 /// The time by which a signal for the whole process group can reach this process after it has ended the program.
 const SIGNAL_DELAY: Duration = Duration::from_millis(20);
 

@@ -122,7 +122,7 @@ pub(super) enum Command {
     Rollback {
         #[command(flatten)]
         of: PrefixArg,
-        /// Release. Without it, this aborts a rollout in progress, fails after a withdrawal, and otherwise returns to the release
+        /// Release. Without it, this aborts a rollout in progress, does nothing after a withdrawal, and otherwise returns to the release
         /// that the current one replaced
         name: Option<String>,
     },
@@ -165,11 +165,12 @@ async fn undo(target: &ClientTarget, of: PrefixArg) -> Result<(Release, &'static
     if status.rollout.is_some() {
         return Ok((change(target, &request(of, RolloutAction::Abort, None)).await?, "is withdrawn"));
     }
-    if let Some((withdrawn, current)) = status.withdrawn.zip(status.current) {
-        let reason = format!(
-            "release {withdrawn} is withdrawn already, and {current} stays current; to go further back, name the release"
-        );
-        return Err(Fatal::new(ExitReason::Refused, reason));
+    let current = status.releases.into_iter().find(|release| Some(&release.name) == status.current.as_ref());
+    if let Some(current) = current.filter(|_| status.withdrawn.is_some()) {
+        return Ok((
+            current,
+            "stays current, because the last rollout is withdrawn already; to go further back, name the release",
+        ));
     }
     Ok((change(target, &request(of, RolloutAction::Rollback, None)).await?, "is current"))
 }

@@ -258,7 +258,7 @@ async fn a_manual_rollout_waits_after_each_step_and_a_rollback_undoes_the_last_r
     shell.text(&config("release rollout app/ --pause 1h"))?;
     shell.refusal(FAILED, &config("release continue app/"))?;
     shell.text(&config("release rollback app/"))?;
-    ensure!(shell.refusal(FAILED, &config("release rollback app/"))?.contains("v3 is withdrawn already"));
+    ensure!(shell.text(&config("release rollback app/"))?.contains("withdrawn already"));
     assert_eq!(current()?, "v2");
     shell.text(&config("release rm app/ --unused"))?;
     assert_eq!(shell.json(&config("release status app/"))?["releases"].as_array().map(Vec::len), Some(1));
