@@ -121,7 +121,7 @@ def test_a_close_during_an_exception_only_vacates_the_place(client, http, connec
     eventually(lambda: config["mode"] == "new")
     with pytest.raises(KeyError), {"config": config, "client": own}[closed]:
         config["missing"]
-    eventually(lambda: "vacant" in status(http, f"{closed}/")["rollout"]["waiting_for"])
+    eventually(lambda: "vacant" in status(http, f"{closed}/")["rollout"].get("waiting_for", ""))
 
 
 def test_an_exit_in_the_callback_rejects_the_release(client, http):

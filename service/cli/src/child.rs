@@ -21,8 +21,20 @@ const SIGNAL_DELAY: Duration = Duration::from_millis(20);
 /// The end of a program.
 pub(crate) struct Ended {
     pub(crate) status: ExitStatus,
-    /// Whether it was asked to stop. Its status then says nothing about its work.
-    pub(crate) was_stopped: bool,
+    /// Whether it has done its work, unless its status says nothing about that because it was asked to stop.
+    pub(crate) has_succeeded: Option<bool>,
+}
+
+impl Ended {
+    fn new(status: ExitStatus, received: &[ForwardedSignal]) -> Self {
+        // SIGHUP and SIGQUIT stop some programs, and make others reload or print. In doubt, an end is no success.
+        let may_be_stopped = received.iter().any(|it| it.is_termination());
+        let is_stopped = is_stop(status)
+            || received.iter().any(|it| matches!(it, ForwardedSignal::Int | ForwardedSignal::Term));
+        let has_succeeded =
+            if status.success() { (!may_be_stopped).then_some(true) } else { (!is_stopped).then_some(false) };
+        Self { status, has_succeeded }
+    }
 }
 
 /// Returns a command to which the program and its arguments must be added. The program is killed if this process is.
@@ -38,25 +50,22 @@ pub(crate) async fn run(mut command: Command) -> io::Result<Ended> {
     let mut exits = signal(SignalKind::child())?;
     let mut alarms = signal(SignalKind::alarm())?;
     let child = Pid::from_child(&command.spawn()?);
-    // SIGHUP often asks for a reload.
-    let asks_to_stop =
-        |received: ForwardedSignal| received.is_termination() && received != ForwardedSignal::Hup;
-    let mut was_stopped = false;
+    let mut forwarded = Vec::new();
     loop {
         // As the first process of a container, this inherits the orphans too.
         while let Some((ended, status)) = wait(WaitOptions::NOHANG)? {
             if ended == child {
-                let status = ExitStatus::from_raw(status.as_raw());
-                was_stopped |=
-                    is_stop(status) || timeout(SIGNAL_DELAY, signals.next()).await.is_ok_and(asks_to_stop);
-                return Ok(Ended { status, was_stopped });
+                forwarded.extend(timeout(SIGNAL_DELAY, signals.next()).await);
+                return Ok(Ended::new(ExitStatus::from_raw(status.as_raw()), &forwarded));
             }
         }
         tokio::select! {
             _ = exits.recv() => {}
             _ = alarms.recv() => kill_process(child, Signal::ALARM).unwrap_or_default(),
             received = signals.next() => {
-                was_stopped |= asks_to_stop(received);
+                if !forwarded.contains(&received) {
+                    forwarded.push(received);
+                }
                 forward(received, child);
             }
         }

@@ -210,25 +210,27 @@ impl Document {
                 "a Spring profile is a layer of its own; edit it under another prefix",
             ));
         }
-        if let Some(line) = nested_yaml_line(text).filter(|_| self.format == DocumentFormat::Properties) {
-            return Err(InputError::at(
-                line,
-                "this looks like YAML, but the document has the format properties",
-            ));
-        }
         // A failed paste or script is more likely than the wish to delete everything.
-        if items.is_empty() && self.shown.len() > 1 {
+        if items.is_empty() && !self.shown.is_empty() {
             return Err(InputError::at(
                 1,
                 "the document has no keys; to delete all, use `holdfast config rm --prefix`",
             ));
         }
+        let source = String::from_utf8_lossy(text);
+        let source = Vec::from_iter(source.lines());
         let mut missing = BTreeMap::from_iter(&self.shown);
         let mut changes = Vec::new();
         let has_secrets = self.has_secrets();
         for (mut item, line) in items.into_iter().zip(lines) {
             let old = missing.remove(&item.key);
             if old.is_none() && self.format == DocumentFormat::Properties {
+                if source.get(line.saturating_sub(1)).is_some_and(|text| is_foreign(text, &item)) {
+                    return Err(InputError::at(
+                        line,
+                        "expected name=value, because the document has the format properties",
+                    ));
+                }
                 item.key = self.nested(&item.key).unwrap_or(item.key);
             }
             if old.is_some_and(|old| {
@@ -238,7 +240,7 @@ impl Document {
             }
             // A mark may have been removed since the text was written.
             let value = String::from_utf8_lossy(item.value.as_deref().unwrap_or_default());
-            if value == MASK || (has_secrets && value.contains(MASK)) {
+            if [MASK, CHANGED_MASK].contains(&&*value) || (has_secrets && value.contains(MASK)) {
                 let cause = format!(
                     "{:?} would get the text {MASK}; a masked value cannot be moved or changed in part",
                     item.key
@@ -310,14 +312,10 @@ impl Document {
     }
 }
 
-/// Returns the first line that is only a name with a colon, above an indented one.
-fn nested_yaml_line(text: &[u8]) -> Option<usize> {
-    let text = String::from_utf8_lossy(text);
-    let opens_map = |line: &str| {
-        line.trim_end().strip_suffix(':').is_some_and(|name| !name.contains(['=', ' ', '#', '!']))
-    };
-    let mut pairs = text.lines().zip(text.lines().skip(1));
-    Some(1 + pairs.position(|(line, next)| opens_map(line) && next.starts_with(' '))?)
+/// Returns whether a line is a property only because Java takes nearly any text for one, as those of YAML, JSON and INI are.
+fn is_foreign(line: &str, item: &ConfigItem) -> bool {
+    let is_empty = item.value.as_ref().is_none_or(Vec::is_empty);
+    !line.contains('=') && (is_empty || line.starts_with([' ', '\t', '-', '{', '[', '"']))
 }
 
 fn masked(item: &ConfigItem, mask: &str) -> ConfigItem {

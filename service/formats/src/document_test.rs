@@ -161,7 +161,8 @@ fn a_new_property_joins_its_folder_and_neither_yaml_nor_a_mask_is_saved_as_one()
     let document = Document::new(&items, DocumentFormat::Properties, |_| false);
     let edit = document.edit(format!("{}db.host=h\nlog.file=f\n", document.text).as_bytes()).unwrap();
     assert_eq!(Vec::from_iter(edit.changes.iter().map(|change| &*change.key)), ["db/host", "log.file"]);
-    for text in ["a=1\ndb:\n  user: new\n", "a=1\ndb.user=(secret)\n"] {
+    for text in ["a=1\ndb:\n", "a: 1\n  b: 2\n", "a=1\n- b\n", "a=1\n{\"b\": 2}\n", "a=1\ndb.user=(secret)\n"]
+    {
         assert_eq!(document.edit(text.as_bytes()).unwrap_err().line(), Some(2), "{text}");
     }
 }

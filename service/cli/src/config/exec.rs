@@ -89,16 +89,16 @@ async fn run_and_report(
             report.received = assigned.map_or(report.received, |assigned| assigned.value.revision);
         }
     };
-    let child::Ended { status, was_stopped } = tokio::select! {
+    let child::Ended { status, has_succeeded } = tokio::select! {
         ended = child::run(command) => ended?,
         never = reporting => never,
     };
     report.sequence += 1;
     report.leaving = true;
     report.received = report.applied;
-    if !was_stopped && status.success() {
+    if has_succeeded == Some(true) {
         report.labels.insert(LABEL_EXIT_CODE.to_owned(), "0".to_owned());
-    } else if !was_stopped {
+    } else if has_succeeded == Some(false) {
         report.applied = 0;
         report.failed = true;
         report.error = Some(format!("the program has ended with {status}"));

@@ -64,7 +64,11 @@ impl<'a> Grant<'a> {
             || match need {
                 Need::Rule { namespace, rule: Rule { verb, resource, name } } => {
                     let rules = self.rules_in(namespace);
-                    let verb = if *verb == Verb::Publish && self.role == OWNER { Verb::Write } else { *verb };
+                    let verb = if matches!(verb, Verb::Publish | Verb::Report) && self.role == OWNER {
+                        Verb::Write
+                    } else {
+                        *verb
+                    };
                     rules.iter().any(|rule| rule.allows(verb, *resource) && rule.name.covers(name))
                 }
                 Need::AnyLock { namespace, verb } => {

@@ -28,8 +28,8 @@ pub(crate) async fn add(service: &Service, subject: &Subject, response: Response
 
 /// Returns a `HoldfastAccess` for a ServiceAccount of a cluster that the operator runs, and a command otherwise.
 pub(super) fn text(service: &Service, subject: &Subject, right: &Right) -> String {
-    // A `HoldfastAccess` has no rule with that verb.
-    let keys = service.kubernetes_keys().filter(|_| right.verb.as_str() != "publish");
+    // A `HoldfastAccess` has no rule with these verbs.
+    let keys = service.kubernetes_keys().filter(|_| !matches!(right.verb.as_str(), "publish" | "report"));
     let manifest = keys.and_then(|keys| manifest(&keys.audience, subject.as_str(), right));
     manifest.unwrap_or_else(|| command(subject.as_str(), right))
 }
@@ -56,11 +56,11 @@ fn command(subject: &str, right: &Right) -> String {
         None if right.resource == Resource::Cluster => " --all-namespaces".to_owned(),
         None => String::new(),
     };
-    if right.verb.as_str() == "publish" {
-        // The only built-in role with this verb is `owner`, which allows far more.
+    if let verb @ ("publish" | "report") = right.verb.as_str() {
+        // The only built-in role with these verbs is `owner`, which allows far more.
         let name = right.name.as_deref().and_then(|name| name.split_inclusive('*').next()).unwrap_or("*");
-        let role = format!("publisher-{}", hex(&digest(&[name.as_bytes()])[..4]));
-        let rule = shell_word(&format!("publish:keys/{name}"));
+        let role = format!("{verb}er-{}", hex(&digest(&[name.as_bytes()])[..4]));
+        let rule = shell_word(&format!("{verb}:keys/{name}"));
         return format!(
             "holdfast access role put {role} --rule {rule} && holdfast access grant {subject} {role}{scope}"
         );

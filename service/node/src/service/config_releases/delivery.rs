@@ -77,7 +77,7 @@ impl Service {
         }
 
         // One that got releases without being counted would let a fatal one pass.
-        if let Some(prefix) = report.prefixes.last().filter(|_| report.released && !report.stale) {
+        if let Some(prefix) = report.prefixes.last().filter(|_| report.released) {
             self.require(caller, AccessRequest::Report(namespace, prefix)).await?;
         }
 
@@ -142,6 +142,7 @@ impl Service {
             caller.permit.while_waiting(waiting).await?;
             self.check_open()?;
             self.recheck(&caller.authenticated)?;
+            self.require(caller, AccessRequest::Report(namespace, prefix)).await?;
         }
     }
 

@@ -93,8 +93,9 @@ impl<'a> Named<'a> {
         self.processes.iter().any(|it| self.trial.is_proved_by(it))
     }
 
-    pub(super) fn is_proved_now(&self) -> bool {
-        self.present().any(|it| self.trial.is_proved_by(it))
+    /// Returns whether a process that still runs has run the release for the pause, and has reported after a given time.
+    pub(super) fn is_proved_now(&self, after: Option<Instant>) -> bool {
+        self.present().any(|it| self.trial.is_proved_by(it) && after < Some(it.seen_at))
     }
 
     /// Returns the time at which its pause can end, if it is healthy.

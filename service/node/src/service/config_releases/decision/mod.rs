@@ -21,6 +21,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_core::domain::{Cohort, Rollout, RolloutOptions, RolloutStep};
+use tokio::time::Instant;
 
 use self::describe::{brief, wait, wait_for_pause};
 use super::consumer::{Consumer, UNREADABLE};
@@ -58,6 +59,9 @@ pub(super) struct Tally {
     /// By the rank of the consumer that holds or held the place.
     places: BTreeMap<u64, Occupancy>,
     has_job_succeeded: bool,
+    /// For a manual step that has passed: when its places were last healthy, and when it was continued.
+    healthy_at: Option<Instant>,
+    continued_at: Option<Instant>,
 }
 
 #[derive(Clone, Copy, Default)]
@@ -90,8 +94,15 @@ pub(super) fn decide(situation: &Situation<'_>, tally: &mut Tally) -> Decision {
         *tally = Tally { step: rollout.begun, ..Tally::default() };
     }
     let judge = Judge { situation, names: by_name(situation.consumers, trial), cohort: Cohort::from(places) };
+    if judge.has_gate(Gate::Continued) {
+        tally.continued_at.get_or_insert(trial.now);
+    }
     let decision = judge.rejection().unwrap_or_else(|| judge.next(tally));
-    let is_overdue = trial.step_began + deadline <= trial.now && !judge.has_passed();
+    let is_healthy = matches!(&decision, Decision::Wait(what) if what == CONTINUE);
+    if judge.has_passed() && (is_healthy || tally.healthy_at.is_none()) {
+        tally.healthy_at = Some(trial.now);
+    }
+    let is_overdue = !is_healthy && tally.healthy_at.unwrap_or(trial.step_began) + deadline <= trial.now;
     if is_overdue && let Decision::Wait(what) = &decision {
         let step = rollout.begun.max(1);
         let reason =
@@ -149,7 +160,7 @@ impl Judge<'_> {
         places.step == rollout.begun && places.gate == gate
     }
 
-    /// Returns whether a manual step has passed once. It then has no deadline, but ends only while its places are healthy.
+    /// Returns whether a manual step has passed once. It ends only while its places are healthy, and its deadline runs only while they are not.
     fn has_passed(&self) -> bool {
         self.has_gate(Gate::Passed) || self.has_gate(Gate::Continued)
     }
@@ -226,7 +237,7 @@ impl Judge<'_> {
         place.vacancies = place.vacancies.max(place.offset + departures.unwrap_or(0));
         place.is_proved |= named.is_some_and(Named::is_proved);
         if self.has_passed() {
-            place.is_proved = named.is_some_and(Named::is_proved_now);
+            place.is_proved = named.is_some_and(|it| it.is_proved_now(tally.continued_at));
         }
         if self.has_passed() && place.is_proved {
             // The wait can last for days, in which ordinary restarts must not add up.

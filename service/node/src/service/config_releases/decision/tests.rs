@@ -318,7 +318,7 @@ fn a_manual_step_waits_beyond_its_deadline_and_its_leader() {
         }
         _ => {}
     };
-    assert_eq!(expect(world, End::Current, script).second, 2_000);
+    assert_eq!(expect(world, End::Current, script).second, 2_002);
 }
 
 #[test]
@@ -332,10 +332,10 @@ fn a_manual_step_that_has_passed_ends_only_while_its_places_are_healthy() {
             replace(world, ended, world.second < 500);
         }
         1_000 => drop(world.kill(|_| true)),
-        1_100 => {
+        1_002 => {
             world.cohort = Cohort::from(&Places { gate: Gate::Continued, ..Places::from(&world.cohort) })
         }
-        2_000 => {
+        1_500 => {
             assert!(
                 world.rollout.begun == 1 && world.said.contains("2 of 2 places are vacant"),
                 "{}",
@@ -348,7 +348,12 @@ fn a_manual_step_that_has_passed_ends_only_while_its_places_are_healthy() {
         }
         _ => {}
     };
-    assert_eq!(expect(world, End::Current, script).second, 2_200);
+    assert_eq!(expect(world, End::Current, script).second, 2_201);
+
+    let mut world = World::new(4, &[50]);
+    world.options.is_manual = true;
+    let world = expect(world, End::Deadline, |world| drop(world.kill(|it| it.tested > 1_000)));
+    assert!(world.second > 1_780 && world.elders_reached() == 3, "{}", world.second);
 }
 
 #[test]

@@ -284,6 +284,7 @@ async fn a_job_has_no_child_and_its_exit_code_decides_a_rollout() -> Result<()> 
     shell.text(&config("release rollout app/ --step job=yes --pause 1h"))?;
     for script in [
         "trap 'exit 0' TERM; kill $PPID; while sleep 0.1; do :; done",
+        "trap 'exit 0' HUP; kill -HUP $PPID; while sleep 0.1; do :; done",
         "trap 'exit 1' TERM; kill $PPID; while sleep 0.1; do :; done",
     ] {
         job(script)?;
