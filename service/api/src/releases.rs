@@ -117,7 +117,7 @@ pub struct RolloutRequest {
     /// For `start`: share of a step's consumers that may fail or be missing, rounded down. It needs cluster level 6. The default is 10.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tolerance_percent: Option<u64>,
-    /// For `start`: each step that has passed waits for the action `continue`, without a deadline. It needs cluster level 6.
+    /// For `start`: each step that has passed waits for the action `continue` while it stays healthy. It needs cluster level 6.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub manual: bool,
 }

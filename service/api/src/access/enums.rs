@@ -31,7 +31,7 @@ open_enum! {
         Admin = "admin",
         /// Create and roll out releases of keys. It includes `read`, but not `write`.
         Publish = "publish",
-        /// Take part in rollouts as a consumer. Once a role with it is bound, the reports of other readers are ignored. It includes `read`.
+        /// Take part in rollouts as a consumer. Once a role with it is bound, other readers cannot follow releases. It includes `read`.
         Report = "report",
     }
 }

@@ -42,7 +42,7 @@ pub(super) fn routes() -> Vec<Route> {
             )
             .empty_response(204, "The release is deleted."),
         publishes(Route::post(ROLLOUT, "changeRollout", "Start or end a rollout"))
-            .about("The leader aborts a rollout when a consumer of its release fails or dies, or a step misses its deadline.")
+            .about("The leader aborts a rollout when a consumer rejects its release, too many fail, or a step misses its deadline.")
             .takes::<RolloutRequest>(json!({ "prefix": "app/", "steps": [{ "percent": 20 }] }))
             .errors(&[OutOfRange])
             .response::<Release>(200, "The release that the change concerns.", &[golden!("release")]),
