@@ -38,6 +38,14 @@ tests:
         exp_samples: [{value: 1, labels: 'ALERTS{alertname="HoldfastEncryptionKeyMissing",alertstate="firing",severity="critical",namespace="a",job="x-nodes",pod="x-0"}'}]
   - interval: 1m
     input_series:
+      - {series: 'holdfast_encryption_key_unused{namespace="a",job="x-nodes",pod="x-0"}', values: '0x9 1x39'}
+    alert_rule_test: [{alertname: HoldfastEncryptionBlocked, eval_time: 9m}, {alertname: HoldfastEncryptionBlocked, eval_time: 39m}]
+    promql_expr_test:
+      - expr: ALERTS{alertname="HoldfastEncryptionBlocked"}
+        eval_time: 40m
+        exp_samples: [{value: 1, labels: 'ALERTS{alertname="HoldfastEncryptionBlocked",alertstate="firing",severity="warning",namespace="a",job="x-nodes",pod="x-0"}'}]
+  - interval: 1m
+    input_series:
       - {series: 'holdfast_disk_is_full{namespace="a",job="x-nodes",pod="x-0"}', values: '0x9 1x9'}
     alert_rule_test: [{alertname: HoldfastDiskFull, eval_time: 9m}, {alertname: HoldfastDiskFull, eval_time: 10m}]
     promql_expr_test:

@@ -902,6 +902,17 @@ spec:
       for: 1m
       labels:
         severity: critical
+    - alert: HoldfastEncryptionBlocked
+      annotations:
+        description: It still has plaintext, or data under an older key. `holdfast cluster
+          encryption` names the cause.
+        runbook_url: https://docs.example.com/holdfast/runbooks.md#holdfastencryptionblocked
+        summary: '{{ $labels.namespace }}/{{ $labels.pod }} does not use the encryption
+          key that its file asks for.'
+      expr: holdfast_encryption_key_unused == 1 or holdfast_encryption_pending == 1
+      for: 30m
+      labels:
+        severity: warning
     - alert: HoldfastCertificateExpiring
       annotations:
         description: Clients and members cannot connect after that. Check that the operator

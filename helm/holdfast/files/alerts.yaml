@@ -42,6 +42,14 @@ groups:
         annotations:
           summary: "The key file of {{ $labels.namespace }}/{{ $labels.pod }} lacks an encryption key that its data needs."
           description: "The member cannot restart. Put the key back, and stop no member until then. `holdfast cluster encryption` names the key."
+      - alert: HoldfastEncryptionBlocked
+        expr: holdfast_encryption_key_unused == 1 or holdfast_encryption_pending == 1
+        for: 30m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.namespace }}/{{ $labels.pod }} does not use the encryption key that its file asks for."
+          description: "It still has plaintext, or data under an older key. `holdfast cluster encryption` names the cause."
       - alert: HoldfastCertificateExpiring
         expr: holdfast_tls_certificate_expiry_timestamp_seconds - time() < 14 * 86400
         for: 15m

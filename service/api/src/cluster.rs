@@ -77,7 +77,8 @@ pub struct ClusterView {
     /// Addresses of the responding node. Available even before it belongs to a cluster.
     #[serde(rename = "self")]
     pub this_node: NodeView,
-    /// Always `open`, for clients that know no other value. `access` has the mode of a secure node.
+    /// Deprecated: always `open`, for clients that know no other value. `access` has the mode of a secure node.
+    #[deprecated(note = "it is `open` in every mode; use `ClusterStatus::access`")]
     pub policy: AccessPolicy,
     /// Disk status of the responding node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -176,7 +177,7 @@ pub enum MemberRole {
 pub enum Health {
     /// The member is responding and up to date, or nearly so.
     Ok,
-    /// The member is responding but is far behind the leader.
+    /// The member is responding but is far behind the leader, or has stopped following it.
     Lagging,
     /// The member is not responding.
     Unreachable,
@@ -191,8 +192,8 @@ pub enum Health {
 pub struct MemberProblem {
     /// Node id of the member.
     pub id: NodeId,
-    /// `disk`, `apply`, `commit` or `replication` for a stalled member; `certificate` for a failed TLS
-    /// handshake; `clock` for a clock that differs from the responding node's, and `settings` for a flag that does;
+    /// `disk`, `apply`, `commit` or `replication` for a stalled member; `space` for another member's nearly full disk; `certificate` for a failed TLS
+    /// handshake; `clock` for a clock that differs from the responding node's, and `settings` for a flag that does, or that is unsafe;
     /// `etcd` or `zookeeper` for a port that serves no client; `predecessor` for a replaced cluster that may still
     /// serve. Later versions may add causes.
     pub cause: String,

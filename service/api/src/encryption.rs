@@ -18,7 +18,7 @@ pub struct EncryptionView {
     pub wanted_key: Option<String>,
     /// Whether all members responded, and none has plaintext or needs another key than `wanted_key`.
     pub complete: bool,
-    /// Keys that the responding members need in order to start.
+    /// Keys that the members need in order to start. While one does not respond, it includes all keys of the others' files.
     pub keys_in_use: Vec<String>,
     /// All members, learners and observers included.
     pub members: Vec<MemberEncryptionView>,

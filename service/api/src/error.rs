@@ -537,6 +537,12 @@ pub struct StuckView {
 }
 
 impl Problem {
+    /// Replaces the title, for a cause that the title of its code would misname.
+    pub fn with_title(mut self, title: impl Into<String>) -> Self {
+        self.title = title.into();
+        self
+    }
+
     /// Creates a problem with the code's title, status and defaults, and no optional fields.
     pub fn new(code: ErrorCode, detail: impl Into<String>) -> Self {
         Self {

@@ -177,6 +177,7 @@ fn cluster() -> ClusterView {
             },
         ],
         this_node: node(),
+        #[expect(deprecated, reason = "released clients need the field")]
         policy: AccessPolicy::Open,
         disk: Some(DiskView { room: DiskRoom::Ample, free_bytes: 90_000, reserve_bytes: 5_000 }),
         joint: Some([vec![N1], vec![N1, N2]]),

@@ -60,10 +60,12 @@ enum Command {
     /// Prints one of these results, followed by the problems found:
     ///   healthy      exit code 0  a quorum confirmed the leader, and all members are healthy
     ///   degraded     exit code 1  there is a quorum, but a member is unreachable, lagging, stalled
-    ///                             or diverged, or the responding node's disk is nearly full
+    ///                             or diverged, a disk is nearly full, or the members have encryption
+    ///                             keys and store plaintext
     ///   unavailable  exit code 5  no endpoint could confirm a quorum within --timeout
     ///
-    /// Clocks that differ between members are listed as warnings, and do not change the result.
+    /// Clocks that differ between members, unsafe settings and an unfinished change of the encryption
+    /// key are listed as warnings, and do not change the result.
     /// If the leader's own address cannot be reached, as behind a proxy, members are judged by
     /// gossip, which shows only whether they respond.
     #[command(
@@ -293,6 +295,9 @@ struct StatusOutput {
     predecessors: Vec<PredecessorView>,
     #[serde(skip_serializing_if = "Option::is_none")]
     successor: Option<SuccessorView>,
+    /// The problems of members that the responding node knows.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    problems: Vec<String>,
 }
 
 async fn status(cluster: &ClusterClient, output: Format) -> Result<(), Fatal> {
@@ -300,6 +305,7 @@ async fn status(cluster: &ClusterClient, output: Format) -> Result<(), Fatal> {
     let (status, levels, health) =
         tokio::join!(cluster.status_with_health(), client.cluster_level(), client.cluster_health());
     let health = health.map(|health| health.value);
+    let problems = health.as_ref().map(|health| health::describe(health).0).unwrap_or_default();
     let (operating, standby, predecessors, successor) =
         health.map(|it| (it.operating, it.standby, it.predecessors, it.successor)).unwrap_or_default();
     let ClusterStatus { cluster: view, access } = status?;
@@ -311,13 +317,13 @@ async fn status(cluster: &ClusterClient, output: Format) -> Result<(), Fatal> {
     }
     output::result(
         output,
-        &StatusOutput { view, levels, access, operating, standby, predecessors, successor },
+        &StatusOutput { view, levels, access, operating, standby, predecessors, successor, problems },
         show_status,
     )
 }
 
 fn show_status(
-    StatusOutput { view, levels, access, operating, standby, predecessors, successor }: &StatusOutput,
+    StatusOutput { view, levels, access, operating, standby, predecessors, successor, problems }: &StatusOutput,
 ) -> Result<(), Fatal> {
     let leader = match view.leader {
         Some(leader) => {
@@ -358,6 +364,7 @@ fn show_status(
             ))?;
         }
     }
+    problems.iter().try_for_each(|problem| output::line(&format!("problem   {}", printable(problem))))?;
     access.iter().try_for_each(show_access)?;
     output::line(&format!("revision  {}\n", view.revision))?;
     if view.members.is_empty() {

@@ -106,6 +106,27 @@ fn obstacle(view: &EncryptionView, key: Option<&String>) -> Option<String> {
     (!view.complete).then(|| first.unwrap_or_else(|| "no endpoint responds".to_owned()))
 }
 
+/// Adds what `holdfast cluster health` has to say about encryption. A rollout of key files passes through states that block the
+/// change, and waits for a healthy cluster in each. So a blocked change is a problem only if every member has a key and none is used.
+pub(crate) fn judge(view: &EncryptionView, problems: &mut Vec<String>, warnings: &mut Vec<String>) {
+    let lacking = view.members.iter().filter(|member| member.state == EncryptionState::KeyMissing);
+    problems.extend(lacking.map(|member| member.detail.clone()));
+    let unfinished = view.unfinished();
+    let Some(first) = unfinished.first().filter(|_| view.wanted_key.is_some()) else { return };
+    let MemberEncryptionView { state, detail, .. } = first;
+    // A member that is down or lacks a needed key is a problem already.
+    if view.key.is_some() && matches!(state, EncryptionState::Unreachable | EncryptionState::KeyMissing) {
+        return;
+    }
+    if view.key.is_some() {
+        warnings.push(format!("the change of the encryption key is not complete: {detail}"));
+        return;
+    }
+    let is_blocked = matches!(state, EncryptionState::KeyDiffers | EncryptionState::NoSpace);
+    let list = if is_blocked { problems } else { warnings };
+    list.push(format!("members have an encryption key, but the cluster stores plaintext: {detail}"));
+}
+
 fn show(view: &EncryptionView, file: &[String]) -> Result<(), Fatal> {
     let key = view.key.as_deref().unwrap_or("none");
     output::line(&format!("key       {}", printable(key)))?;

@@ -4,7 +4,6 @@ use holdfast_api::client::ClientError;
 use holdfast_api::cluster::{
     ClusterHealth, ClusterView, DiskRoom, Health, MemberProblem, MemberRole, MemberView, Phase,
 };
-use holdfast_api::encryption::EncryptionState;
 use holdfast_api::gossip::{GossipNode, NodeStatus};
 use holdfast_api::operating::StandbyView;
 use holdfast_api::query::ReadQuery;
@@ -15,7 +14,7 @@ use serde::Serialize;
 
 use crate::membership::ClusterClient;
 use crate::output::{self, Format};
-use crate::{standby, survey};
+use crate::{encryption, standby, survey};
 
 /// The output of `cluster health`.
 #[derive(Debug, Serialize)]
@@ -23,7 +22,7 @@ struct HealthOutput {
     /// `healthy`, `degraded` or `unavailable`.
     status: &'static str,
     problems: Vec<String>,
-    /// Differences between clocks or flags, and a quiet period, which do not change the status.
+    /// Differences between clocks or flags, a quiet period and a change of the encryption key, which do not change the status.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     warnings: Vec<String>,
 }
@@ -36,14 +35,22 @@ pub(crate) async fn run(cluster: &ClusterClient, format: Format) -> Result<(), F
     // A node reports the causes even without a quorum.
     let active = cluster.of_active_cluster().await?;
     let client = active.status_client();
-    let (found, reported, rivals) =
-        tokio::join!(problems(&active), client.cluster_health(), survey::rival_clusters(cluster));
+    let (found, reported, rivals, keys) = tokio::join!(
+        problems(&active),
+        client.cluster_health(),
+        survey::rival_clusters(cluster),
+        client.cluster_encryption()
+    );
     let reported = reported.ok().map(|reported| reported.value);
     // With a member among the endpoints, the question is about its cluster.
     let standby = reported.as_ref().filter(|_| found.is_err() && client.endpoints().count() == 1);
     let standby = standby.and_then(|health| Some((&health.status.cluster, health.standby.as_ref()?)));
     let found = standby.map_or(found, |(view, standby)| standby_problems(view, standby));
-    let (causes, warnings) = reported.as_ref().map(describe).unwrap_or_default();
+    let (mut causes, mut warnings) = reported.as_ref().map(describe).unwrap_or_default();
+    // An older node lacks the route, and encrypts nothing.
+    if let Ok(keys) = keys {
+        encryption::judge(&keys.value, &mut causes, &mut warnings);
+    }
     let (status, mut problems, outcome) = match found {
         _ if rivals.is_some() => {
             let reason = "the endpoints lead to several active clusters, which can grant the same locks\n  \
@@ -78,7 +85,7 @@ pub(crate) async fn run(cluster: &ClusterClient, format: Format) -> Result<(), F
 }
 
 /// Returns the problems that one node reports, and separately those that are only warnings.
-fn describe(health: &ClusterHealth) -> (Vec<String>, Vec<String>) {
+pub(crate) fn describe(health: &ClusterHealth) -> (Vec<String>, Vec<String>) {
     let view = &health.status.cluster;
     let line = |MemberProblem { id, detail, .. }: &MemberProblem| {
         let name = view.members.iter().find(|member| member.id == *id).map_or("node", |member| &member.name);
@@ -131,10 +138,6 @@ async fn problems(cluster: &ClusterClient) -> Result<Vec<String>, Fatal> {
     if view.disk.is_some_and(|disk| disk.room != DiskRoom::Ample) {
         problems.push(format!("the disk of {} is nearly full", view.name));
     }
-    // An older node lacks the route, and encrypts nothing.
-    let keys = client.cluster_encryption().await.map(|view| view.value.members).unwrap_or_default();
-    let lacking = keys.into_iter().filter(|member| member.state == EncryptionState::KeyMissing);
-    problems.extend(lacking.map(|member| member.detail));
     Ok(problems)
 }
 

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use holdfast_core::domain::{Command, HistoryCommand};
 use holdfast_core::limits::CONVERT_ROWS_MAX;
-use holdfast_peer::{self as peer, PeerIdentity, PeerMetrics, PeerPool};
+use holdfast_peer::{self as peer, PeerIdentity, PeerKeys, PeerMetrics, PeerPool};
 use holdfast_raft::{
     self as raft, ClassifiedError, Handle, RaftCounters, RaftPeers, StartError, StartedRaft,
 };
@@ -105,6 +105,7 @@ impl Node {
                 .await
                 .map_err(|error| Fatal::new(error.exit, format!("{}; {KEY_FILE_ADVICE}", error.reason)))?;
         let tls = Tls::follow(config.access_mode, config.tls.as_ref(), &mut loops).await?;
+        let readable_secrets = crate::warnings::readable_secrets(&config);
         let auth = Authenticator::new(admin_tokens);
         let audit = Audit::start(&config)?;
         let data = open_data(&config, Keys::new(encryption_keys)).await?;
@@ -115,10 +116,12 @@ impl Node {
         manage_volume(&config, &data)?;
         let identity = data.identity();
         let peer_metrics = Arc::new(PeerMetrics::default());
+        let link_keys =
+            peer_keys.clone().map(|file| PeerKeys { file, is_optional: config.peer_key_optional });
         let own = PeerIdentity {
             node: identity.node_id,
             software: peer::SOFTWARE.to_owned(),
-            keys: peer_keys.clone(),
+            keys: link_keys.clone(),
             tls: tls.clone(),
         };
         let pool = PeerPool::new(own, Arc::clone(&peer_metrics));
@@ -180,7 +183,8 @@ impl Node {
             tree_feed: Arc::clone(&tree_feed),
             drain,
             tls: tls.clone(),
-            peer_keys: peer_keys.clone(),
+            peer_keys,
+            readable_secrets,
             auth,
             audit,
             denials: DenialLog::default(),
@@ -204,7 +208,7 @@ impl Node {
         let stop = stop_peers.clone();
         let peer_server = tokio::spawn(async move {
             if let Some(Ok(listener)) = stop.run_until_cancelled(awaited.peers).await {
-                drop(peer::serve(listener, calls, peer_metrics, peer_keys, tls, stop).await);
+                drop(peer::serve(listener, calls, peer_metrics, link_keys, tls, stop).await);
             }
         });
         loops.spawn(leases.follow(handle.clone(), waits, feed, tree_feed, activity, notices));
@@ -499,6 +503,7 @@ fn start_background_tasks(service: &Arc<Service>, loops: &mut JoinSet<()>) {
     loops.spawn(service.feed.clone().wake());
     loops.spawn(Arc::clone(service).wake_consumers());
     loops.spawn(handle.clone().scrub_after_erasures());
+    loops.spawn(Arc::clone(service).audit_key_changes());
     loops.spawn(handle.clone().manage_encryption());
     loops.spawn(handle.clone().bound_log(service.config.raft));
     loops.spawn(handle.clone().run_integrity_scan());

@@ -60,6 +60,7 @@ pub(crate) use limits::{CALL_BYTES_MAX, CALLS_IN_FLIGHT_MAX};
 pub(crate) use metrics::ChannelMetrics;
 pub use metrics::PeerMetrics;
 pub use pool::{DialError, Peer, PeerIdentity, PeerPool};
+pub use proof::PeerKeys;
 #[cfg(test)]
 pub(crate) use rpc_channel::PendingCall;
 pub use rpc_channel::{CallError, NoResponse, NotSent};

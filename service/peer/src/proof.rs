@@ -7,11 +7,26 @@
 //! frames: an attacker who can modify traffic can do so after the handshake.
 
 use hmac::{Hmac, KeyInit as _, Mac};
-use holdfast_runtime::keys::{KeyRing, SecretKey};
+use holdfast_runtime::keys::{KeyRing, Secret, SecretKey};
 use holdfast_runtime::tls::ChannelBinding;
 use sha2::Sha256;
 
 use crate::handshake::Hello;
+
+/// The peer keys of a node.
+#[derive(Debug, Clone)]
+pub struct PeerKeys {
+    pub file: Secret<KeyRing>,
+    /// Whether it also connects with nodes that have no key, while a running cluster gets its first one.
+    pub is_optional: bool,
+}
+
+#[cfg(test)]
+impl PeerKeys {
+    pub(crate) const fn required(file: Secret<KeyRing>) -> Self {
+        Self { file, is_optional: false }
+    }
+}
 
 /// Domain separation: no MAC that the key produces elsewhere can be mistaken for a proof.
 const CONTEXT: &[u8] = b"holdfast peer handshake 1";

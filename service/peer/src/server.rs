@@ -10,7 +10,7 @@ use std::task::Poll;
 use bytes::{Buf, Bytes};
 use futures_util::future::FutureExt;
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use holdfast_runtime::keys::{KeyRing, Secret, SecretKey};
+use holdfast_runtime::keys::SecretKey;
 use holdfast_runtime::tls::{ChannelBinding, HANDSHAKE_RECORD, Tls};
 use holdfast_types::NodeId;
 use parking_lot::{Mutex, MutexGuard};
@@ -27,7 +27,7 @@ use crate::limits::{
     HANDSHAKES_MAX, REPLACE_TIMEOUT, TRANSFER_IDLE, WRITE_STALL,
 };
 use crate::metrics::PeerMetrics;
-use crate::proof::Proof;
+use crate::proof::{PeerKeys, Proof};
 use crate::service::PeerService;
 use crate::stream::{self, PeerStream};
 use crate::transfer::{self, ReceiveError};
@@ -39,7 +39,7 @@ pub fn serve<P: PeerService>(
     listener: TcpListener,
     service: Arc<P>,
     metrics: Arc<PeerMetrics>,
-    keys: Option<Secret<KeyRing>>,
+    keys: Option<PeerKeys>,
     tls: Option<Tls>,
     shutdown: CancellationToken,
 ) -> JoinHandle<()> {
@@ -50,7 +50,7 @@ pub fn serve<P: PeerService>(
 struct PeerServer<P> {
     service: Arc<P>,
     metrics: Arc<PeerMetrics>,
-    keys: Option<Secret<KeyRing>>,
+    keys: Option<PeerKeys>,
     tls: Option<Tls>,
     shutdown: CancellationToken,
     open: Mutex<OpenConnections>,
@@ -132,8 +132,8 @@ impl<P: PeerService> PeerServer<P> {
         let secured = handshake.run_until_cancelled(stream::secure(socket, self.tls.as_ref())).await;
         let Some(mut stream) = secured.transpose().map_err(FrameError::Io)? else { return Ok(()) };
         let (proved, key) = oneshot::channel();
-        if let (Some(_), Some(keys)) = (&self.tls, &self.keys) {
-            stream::close_on_removal_of_key(&mut stream, keys.clone(), key.map(Result::ok));
+        if let Some(keys) = &self.keys {
+            stream::close_on_removal_of_key(&mut stream, keys.file.clone(), key.map(Result::ok));
         }
         let binding = stream.binding();
         let mut link = FramedStream::new(stream, WRITE_STALL);
@@ -197,12 +197,13 @@ impl<P: PeerService> PeerServer<P> {
             Ok(greeting) => greeting,
             Err(rejection) => return Ok(Err(rejection)),
         };
-        let keys = self.keys.as_ref().map(Secret::current);
+        let keys = self.keys.as_ref().filter(|keys| !keys.is_optional || greeting.nonce.is_some());
+        let keys = keys.map(|keys| keys.file.current());
         let challenged = handshake::challenge(link, &greeting, keys.as_deref(), binding).await?;
         Ok(challenged.map(|authenticated| {
             let (key, proof) = authenticated.unzip();
             if let Some(key) = key {
-                // A node without TLS does not wait for the key.
+                // The connection may be closing.
                 let _ = proved.send(key);
             }
             (greeting.hello, proof)

@@ -234,6 +234,7 @@ impl TestNode {
         let service = Arc::new(TestService::new(node));
         let metrics = Arc::<PeerMetrics>::default();
         let shutdown = CancellationToken::new();
+        let keys = keys.map(crate::PeerKeys::required);
         let server =
             crate::serve(listener, Arc::clone(&service), Arc::clone(&metrics), keys, tls, shutdown.clone());
         Self { service, metrics, address, shutdown, server }
@@ -267,6 +268,7 @@ pub(super) fn secure_pool(
     tls: Option<Tls>,
 ) -> (PeerPool, Arc<PeerMetrics>) {
     let metrics = Arc::<PeerMetrics>::default();
+    let keys = keys.map(crate::PeerKeys::required);
     let identity = PeerIdentity { node, software: "0.1.0".to_owned(), keys, tls };
     let pool = PeerPool::new(identity, Arc::clone(&metrics));
     pool.join_cluster(CLUSTER).unwrap();

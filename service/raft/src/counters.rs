@@ -22,6 +22,7 @@ pub struct RaftCounters {
     hash_ns: AtomicU64,
     apply_load: Mutex<ApplyLoad>,
     integrity_scans: AtomicU64,
+    failed_compactions: AtomicU64,
 }
 
 /// The progress of an incoming snapshot.
@@ -93,6 +94,14 @@ impl RaftCounters {
 
     pub(super) fn leader_changed(&self) {
         self.leader_changes.fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub(super) fn compaction_failed(&self) {
+        self.failed_compactions.fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub fn failed_compactions(&self) -> u64 {
+        self.failed_compactions.load(Ordering::Relaxed)
     }
 
     pub fn log_syncs(&self) -> u64 {

@@ -463,6 +463,9 @@ impl Handle {
         replay: Option<ReplayKey>,
     ) -> Result<Applied, ProposeError> {
         let Some(leader) = self.inner.status.borrow().leading else { return Err(ProposeError::NotLeading) };
+        if self.awaits_first_key() {
+            return Err(ProposeError::NotLeading);
+        }
         if !command.works_when_retired() {
             if self.is_retired() {
                 return Err(ProposeError::Retired);

@@ -42,7 +42,7 @@ pub use applied::{AppliedEntry, ClusterLineage, Notice};
 pub use config::RaftConfig;
 pub use counters::RaftCounters;
 pub use disk::{CopiesBlocked, DiskReport};
-pub use encryption::{EncryptionStatus, KeyReport, MemberEncryption, MemberKeyState};
+pub use encryption::{EncryptionStatus, KeyChange, KeyReport, MemberEncryption, MemberKeyState};
 pub use entry_id::EntryId;
 pub use failure::ClassifiedError;
 pub use handle::{Handle, ProposeError, ReadError};

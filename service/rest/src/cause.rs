@@ -67,3 +67,14 @@ pub(crate) const fn of_rejection(rejection: &Rejection) -> Option<&'static str> 
         _ => return None,
     })
 }
+
+/// Returns the title of a `no-leader` problem whose cause is not a missing leader.
+pub(crate) fn title_with_leader(cause: &str) -> Option<&'static str> {
+    Some(match cause {
+        "disk-full" => "Disk full",
+        "quiet-period" => "Quiet period",
+        "cluster-retired" => "Cluster retired",
+        "standby" => "Standby",
+        _ => return None,
+    })
+}

@@ -82,7 +82,11 @@ impl ApiError {
     /// Names the cause of an error whose code has several.
     pub(crate) fn with_cause(mut self, cause: Option<&str>) -> Self {
         self.0.cause = cause.map(str::to_owned).or(self.0.cause);
-        self
+        let title = cause.filter(|_| self.0.code() == ErrorCode::NoLeader).and_then(cause::title_with_leader);
+        match title {
+            Some(title) => (*self.0).with_title(title).into(),
+            None => self,
+        }
     }
 }
 

@@ -2,14 +2,20 @@
 
 #![allow(unsafe_code, reason = "it calls C++, and is called by it")]
 
-use std::ffi::{OsStr, c_int, c_void};
+mod tables;
+
+use std::ffi::OsStr;
 use std::marker::PhantomData;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::Path;
 use std::sync::OnceLock;
 
-use librocksdb_sys::{rocksdb_options_t, rocksdb_t};
-use rocksdb::{AsRawPtr as _, DB, Options};
+use librocksdb_sys::rocksdb_options_t;
+use rocksdb::{AsRawPtr as _, Options};
+
+pub use self::tables::{
+    CompactError, Output, TableFile, TableSizes, compact_files, table_files, table_sizes,
+};
 
 /// `Borrowed` of `ffi.h`.
 #[repr(C)]
@@ -37,22 +43,6 @@ unsafe extern "C" {
         permit: extern "C" fn(Borrowed<'_>, u64, u64, bool, bool) -> bool,
     );
     fn holdfast_shape_tables(options: *mut rocksdb_options_t);
-    fn holdfast_compact_files(
-        db: *mut rocksdb_t,
-        names: *const Borrowed<'_>,
-        name_count: usize,
-        cuts: *const Borrowed<'_>,
-        cut_count: usize,
-        level: c_int,
-        file_bytes: u64,
-        result: *mut c_void,
-        fail: unsafe extern "C" fn(*mut c_void, Borrowed<'_>),
-    );
-    fn holdfast_table_sizes(
-        db: *mut rocksdb_t,
-        list: *mut c_void,
-        add: unsafe extern "C" fn(*mut c_void, Borrowed<'_>, u64, u64, u64),
-    );
 }
 
 /// An operation of RocksDB that needs disk space.
@@ -93,78 +83,11 @@ pub fn guard_writes(options: &mut Options, permit: fn(FileWrite<'_>) -> bool) {
     unsafe { holdfast_guard_writes(options.as_raw_ptr(), ask) }
 }
 
-/// Ends blocks and files so that each index and filter is small, for any keys and values, and paces the automatic compactions.
+/// Ends blocks and files so that each index and filter is small, for any keys and values, and paces the compactions.
 /// Call it after setting the table options.
 pub fn shape_tables(options: &mut Options) {
     // SAFETY: the options are borrowed exclusively, and own what is added to them.
     unsafe { holdfast_shape_tables(options.as_raw_ptr()) }
-}
-
-/// Compacts files into `level`, on this thread. RocksDB adds the files that it needs to keep newer rows above older ones. The new
-/// files have about `file_bytes`, and with [`shape_tables`] they also end before each of the ascending keys `cuts`.
-///
-/// # Errors
-/// RocksDB's message. No file was replaced then.
-pub fn compact_files(
-    db: &DB,
-    names: &[&str],
-    level: i32,
-    file_bytes: u64,
-    cuts: &[&[u8]],
-) -> Result<(), String> {
-    unsafe extern "C" fn fail(result: *mut c_void, message: Borrowed<'_>) {
-        let message = String::from_utf8_lossy(message.bytes()).into_owned();
-        // SAFETY: it points to the result below, which nothing else uses during the call.
-        unsafe { *result.cast::<Result<(), String>>() = Err(message) }
-    }
-    let names: Vec<_> = names.iter().map(|name| Borrowed::of(name.as_bytes())).collect();
-    let cuts: Vec<_> = cuts.iter().copied().map(Borrowed::of).collect();
-    let mut result: Result<(), String> = Ok(());
-    // SAFETY: all pointers are valid during the call, which keeps none of them.
-    unsafe {
-        holdfast_compact_files(
-            db.as_raw_ptr(),
-            names.as_ptr(),
-            names.len(),
-            cuts.as_ptr(),
-            cuts.len(),
-            level,
-            file_bytes,
-            (&raw mut result).cast(),
-            fail,
-        );
-    }
-    result
-}
-
-/// The sizes of the parts of a table file, without compression.
-#[derive(Debug, Clone)]
-#[non_exhaustive]
-pub struct TableSizes {
-    pub path: String,
-    pub row_bytes: u64,
-    pub index_bytes: u64,
-    pub filter_bytes: u64,
-}
-
-/// Describes the live table files. Returns none if one cannot be read.
-pub fn table_sizes(db: &DB) -> Vec<TableSizes> {
-    unsafe extern "C" fn add(
-        list: *mut c_void,
-        path: Borrowed<'_>,
-        row_bytes: u64,
-        index_bytes: u64,
-        filter_bytes: u64,
-    ) {
-        let path = String::from_utf8_lossy(path.bytes()).into_owned();
-        // SAFETY: it points to the list below, which nothing else uses during the call.
-        let list = unsafe { &mut *list.cast::<Vec<TableSizes>>() };
-        list.push(TableSizes { path, row_bytes, index_bytes, filter_bytes });
-    }
-    let mut list: Vec<TableSizes> = Vec::new();
-    // SAFETY: both pointers are valid during the call, which keeps neither.
-    unsafe { holdfast_table_sizes(db.as_raw_ptr(), (&raw mut list).cast(), add) }
-    list
 }
 
 #[cfg(test)]
@@ -172,6 +95,8 @@ mod tests {
     use std::sync::atomic::{AtomicBool, Ordering};
 
     use rocksdb::{DB, Options};
+
+    use super::{CompactError, Output};
 
     #[test]
     fn a_refused_compaction_leaves_no_file_and_can_be_repeated_with_cuts() {
@@ -192,11 +117,14 @@ mod tests {
             }
             db.flush().unwrap();
             let name = db.live_files().unwrap().remove(0).name;
-            let compact = || super::compact_files(&db, &[&name], 1, u64::MAX, &[b"a0", b"a3"]);
+            let output = Output { cuts: &[b"a0", b"a3"], ..Output::at(1, u64::MAX) };
+            let compact = || super::compact_files(&db, &[&name], output);
             let files = || std::fs::read_dir(dir.path()).unwrap().count();
             let before = files();
             IS_FULL.store(true, Ordering::SeqCst);
-            assert!(compact().unwrap_err().contains("No space left on device"));
+            assert!(
+                matches!(compact(), Err(CompactError::Failed(why)) if why.contains("No space left on device"))
+            );
             assert_eq!(files(), before);
             db.put("c", "still writable").unwrap();
             IS_FULL.store(false, Ordering::SeqCst);
@@ -204,6 +132,7 @@ mod tests {
             let firsts: Vec<_> =
                 db.live_files().unwrap().into_iter().filter_map(|file| file.start_key).collect();
             assert_eq!(firsts, [b"a1", b"a4", b"b1"]);
+            assert!(matches!(compact(), Err(CompactError::Conflict(_))), "the file is gone");
         }
     }
 }

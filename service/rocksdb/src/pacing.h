@@ -1,8 +1,8 @@
-// Lets RocksDB's own compactions give way to requests, until they fall behind.
+// Lets compactions give way to requests.
 //
 // A lower thread priority could not be raised again without privileges, and has no effect under a container's CPU limit. So a
-// compaction pauses instead, for no longer than its thread has been idle before. One that follows another without a gap runs at
-// full speed.
+// compaction pauses instead. Writes stall if RocksDB's own compactions fall behind, so those pause for no longer than their thread
+// has been idle before.
 #pragma once
 
 #include <algorithm>
@@ -23,9 +23,9 @@ class CompactionPace {
     credit_ -= resumed_ - paused;
   }
 
-  void Begin() {
+  void Begin(bool may_fall_behind) {
     resumed_ = Clock::now();
-    credit_ = std::min(kCreditMax, credit_ + (resumed_ - ended_));
+    credit_ = may_fall_behind ? Clock::duration::max() : std::min(kCreditMax, std::min(kCreditMax, credit_) + (resumed_ - ended_));
   }
 
   void End() { ended_ = Clock::now(); }

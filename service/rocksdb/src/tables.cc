@@ -61,6 +61,8 @@ class BlockEndsFactory : public FlushBlockPolicyFactory {
 
 // The ascending keys before which files must end, while this thread runs a compaction of chosen files.
 thread_local std::span<const Borrowed> requested_cuts;
+// Whether that compaction gives way to requests.
+thread_local bool is_pace_requested;
 
 thread_local CompactionPace pace;
 
@@ -85,8 +87,9 @@ class Frontiers {
 
 class FileEnds : public SstPartitioner {
  public:
-  FileEnds(std::shared_ptr<Frontiers> frontiers, bool is_paced) : frontiers_(std::move(frontiers)), is_paced_(is_paced) {
-    pace.Begin();
+  FileEnds(std::shared_ptr<Frontiers> frontiers, bool is_manual)
+      : frontiers_(std::move(frontiers)), is_paced_(!is_manual || is_pace_requested) {
+    pace.Begin(is_manual);
   }
 
   ~FileEnds() override { pace.End(); }
@@ -144,8 +147,7 @@ class FileEndsFactory : public SstPartitionerFactory {
   const char* Name() const override { return "HoldfastFileEnds"; }
 
   std::unique_ptr<SstPartitioner> CreatePartitioner(const SstPartitioner::Context& context) const override {
-    // Something waits for a manual compaction: an erasure, or writes that need the space.
-    return std::make_unique<FileEnds>(frontiers_, !context.is_manual_compaction);
+    return std::make_unique<FileEnds>(frontiers_, context.is_manual_compaction);
   }
 
  private:
@@ -164,8 +166,8 @@ extern "C" void holdfast_shape_tables(rocksdb_options_t* options) noexcept {
 }
 
 extern "C" void holdfast_compact_files(rocksdb_t* db, const Borrowed* names, size_t name_count, const Borrowed* cuts,
-                                       size_t cut_count, int level, uint64_t file_bytes, void* result,
-                                       void (*fail)(void* result, Borrowed message)) noexcept {
+                                       size_t cut_count, int level, uint64_t file_bytes, bool is_paced, void* result,
+                                       void (*fail)(void* result, bool is_conflict, Borrowed message)) noexcept {
   std::vector<std::string> inputs;
   for (const Borrowed& name : std::span(names, name_count)) inputs.emplace_back(name.data, name.size);
   CompactionOptions options;
@@ -173,16 +175,40 @@ extern "C" void holdfast_compact_files(rocksdb_t* db, const Borrowed* names, siz
   // The compaction then runs on this thread alone.
   options.max_subcompactions = 1;
   requested_cuts = std::span(cuts, cut_count);
+  is_pace_requested = is_paced;
   const Status status = db->rep->CompactFiles(options, inputs, level);
   requested_cuts = {};
-  if (!status.ok()) fail(result, Borrowed::Of(status.ToString()));
+  is_pace_requested = false;
+  // The first is for a file that another compaction uses, and the second for one that it has replaced or moved.
+  const bool is_conflict = status.IsAborted() || status.IsInvalidArgument();
+  if (!status.ok()) fail(result, is_conflict, Borrowed::Of(status.ToString()));
+}
+
+// `RawTableFile` of tables.rs.
+struct RawTableFile {
+  Borrowed name, first_key, last_key;
+  uint64_t bytes, deletions, oldest_sequence, newest_sequence;
+  int level;
+  bool is_in_compaction;
+};
+
+extern "C" void holdfast_table_files(rocksdb_t* db, void* list, void (*add)(void* list, const RawTableFile* file)) noexcept {
+  std::vector<LiveFileMetaData> files;
+  db->rep->GetLiveFilesMetaData(&files);
+  for (const LiveFileMetaData& file : files) {
+    const RawTableFile raw{Borrowed::Of(file.name), Borrowed::Of(file.smallestkey), Borrowed::Of(file.largestkey),
+                           file.size, file.num_deletions, file.smallest_seqno, file.largest_seqno, file.level, file.being_compacted};
+    add(list, &raw);
+  }
 }
 
 extern "C" void holdfast_table_sizes(rocksdb_t* db, void* list,
-                                     void (*add)(void* list, Borrowed path, uint64_t rows, uint64_t index, uint64_t filter)) noexcept {
+                                     void (*add)(void* list, Borrowed path, uint64_t rows, uint64_t keys, uint64_t values,
+                                                 uint64_t index, uint64_t filter)) noexcept {
   TablePropertiesCollection tables;
   if (!db->rep->GetPropertiesOfAllTables(&tables).ok()) return;
   for (const auto& [path, table] : tables) {
-    add(list, Borrowed::Of(path), table->raw_key_size + table->raw_value_size, table->index_size, table->filter_size);
+    add(list, Borrowed::Of(path), table->num_entries, table->raw_key_size, table->raw_value_size, table->index_size,
+        table->filter_size);
   }
 }

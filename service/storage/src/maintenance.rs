@@ -26,7 +26,7 @@ pub enum Compactions {
     Usual,
     /// Compact at once, because at least half of the files' content is deleted.
     Reclaiming,
-    /// Disabled, because RocksDB's own compactions may not fit. The owner compacts in small steps.
+    /// Disabled, because RocksDB's own compactions may not fit. The owner compacts in small steps instead.
     Stepwise,
 }
 
@@ -69,11 +69,6 @@ impl Maintenance<'_> {
         while number(self.db, properties::NUM_RUNNING_COMPACTIONS) > 0 {
             std::thread::sleep(POLL_PERIOD);
         }
-    }
-
-    /// Returns the compaction policy.
-    pub fn compactions(&self) -> Compactions {
-        *self.compactions.lock()
     }
 
     /// Sets the compaction policy. A running compaction continues.

@@ -12,6 +12,8 @@ use rustix::fs::FallocateFlags;
 pub(super) const RESERVE: &str = "reserve";
 /// The unit of `st_blocks`, whatever the disk's own block size (stat(2)).
 const STAT_BLOCK_BYTES: u64 = 512;
+/// The reserve grows by this much at a time. A disk that refuses so little is full, whatever it reports.
+const GROWTH_STEP_BYTES: u64 = 4 << 20;
 
 /// The reserve of one data directory.
 #[derive(Debug)]
@@ -46,19 +48,22 @@ impl ReserveFile {
     /// Releases or allocates blocks.
     ///
     /// # Errors
-    /// When the disk is full, or the file system does not support preallocation. The reserve keeps its size.
+    /// When the disk is full, or the file system does not support preallocation. The reserve keeps what it has gained until then.
     pub(crate) fn resize(&mut self, bytes: u64) -> io::Result<()> {
-        if self.bytes < bytes {
-            let taken = rustix::fs::fallocate(&self.file, FallocateFlags::empty(), 0, bytes);
-            if let Err(error) = taken {
+        if bytes < self.bytes {
+            self.file.set_len(bytes)?;
+            self.bytes = bytes;
+        }
+        while self.bytes < bytes {
+            // XFS wants free space for the whole range of a call, even for blocks that the file has, and some more for metadata.
+            let step = GROWTH_STEP_BYTES.min(bytes - self.bytes);
+            if let Err(error) = rustix::fs::fallocate(&self.file, FallocateFlags::empty(), self.bytes, step) {
                 // It may have allocated all free blocks before it failed.
                 self.file.set_len(self.bytes)?;
                 return Err(error.into());
             }
-        } else {
-            self.file.set_len(bytes)?;
+            self.bytes += step;
         }
-        self.bytes = bytes;
         Ok(())
     }
 }
@@ -83,8 +88,9 @@ mod tests {
         }
         let kilobytes = || std::fs::metadata(dir.path().join(RESERVE)).unwrap().blocks() / 2;
         assert!(kilobytes() >= 1_024);
-        assert!(reserve.resize(u64::MAX).is_err(), "no file is so long");
-        assert_eq!(reserve.bytes(), 1 << 20);
+        reserve.resize(9 << 20).unwrap();
+        assert!(kilobytes() >= 9 << 10);
+        reserve.resize(1 << 20).unwrap();
         drop(reserve);
         let mut reserve = ReserveFile::open(dir.path()).unwrap();
         assert_eq!(reserve.bytes(), 1 << 20);

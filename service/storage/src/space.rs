@@ -167,6 +167,12 @@ impl Space {
         self.spent_bytes().max(self.step_bytes + SPENT_BYTES)
     }
 
+    /// Returns the spare bytes at which a leader stops ending sessions that have many keys. They go further than deletes, because
+    /// their locks wait for them.
+    pub fn left_by_session_ends(&self) -> u64 {
+        self.left_by_replication().max(self.step_bytes + SPENT_BYTES)
+    }
+
     fn spent_bytes(&self) -> u64 {
         self.wanted_reserve_bytes.min(RESERVE_BYTES_MAX) / 4 + SPENT_BYTES
     }

@@ -47,6 +47,8 @@ pub struct Volume {
     /// The number of other waiting writes.
     waiting_writes: AtomicUsize,
     warned_at: Mutex<Option<Instant>>,
+    #[cfg(test)]
+    fails_next_compaction: Mutex<bool>,
 }
 
 /// A measurement of a volume.
@@ -79,6 +81,11 @@ impl Volume {
             }
         }
         MANAGED.lock().push(Arc::downgrade(self));
+    }
+
+    #[cfg(test)]
+    pub(crate) fn fail_next_compaction(&self) {
+        *self.fails_next_compaction.lock() = true;
     }
 
     /// Lets the waiting writes and all later ones fail, so that the node can stop.
@@ -191,6 +198,10 @@ pub(crate) fn permits(
         return true;
     }
     let Some(volume) = Volume::of(path) else { return !has_failed };
+    #[cfg(test)]
+    if is_compaction && is_table && std::mem::take(&mut *volume.fails_next_compaction.lock()) {
+        return false;
+    }
     // Both keep RocksDB from deleting files, so they could wait for space that they hold themselves.
     let may_wait = !(is_table && is_compaction || path.starts_with(volume.root.join(SNAPSHOTS)));
     if has_failed {

@@ -1,7 +1,7 @@
-//! A private disk for a node: an ext4 image that is loop-mounted on its data directory. Tests can fill it and cut its
+//! A private disk for a node: an ext4 or XFS image that is loop-mounted on its data directory. Tests can fill it and cut its
 //! power.
 //!
-//! It needs root, loop devices, and `xfs_io`, which makes the file system drop all unsynced data (`EXT4_IOC_SHUTDOWN`).
+//! It needs root, loop devices, and `xfs_io`, which makes the file system drop all unsynced data.
 
 use std::fs::File;
 use std::io::Write as _;
@@ -24,6 +24,39 @@ const BUSY_TIMEOUT: Duration = Duration::from_secs(10);
 /// Pause between two attempts to unmount.
 const BUSY_PAUSE: Duration = Duration::from_millis(5);
 
+/// XFS refuses a smaller disk without `--unsupported`, which only shortens its journal.
+const XFS_BYTES_MIN: u64 = 300 << 20;
+
+/// The format of a disk.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum FileSystem {
+    Ext4,
+    Xfs,
+}
+
+impl FileSystem {
+    pub const ALL: [Self; 2] = [Self::Ext4, Self::Xfs];
+
+    /// Returns a disk of this format and size.
+    #[must_use]
+    pub const fn of(self, bytes: u64) -> DiskSpec {
+        DiskSpec { file_system: self, bytes }
+    }
+}
+
+/// The format and the size of a disk. A size alone stands for ext4.
+#[derive(Debug, Clone, Copy)]
+pub struct DiskSpec {
+    file_system: FileSystem,
+    bytes: u64,
+}
+
+impl From<u64> for DiskSpec {
+    fn from(bytes: u64) -> Self {
+        FileSystem::Ext4.of(bytes)
+    }
+}
+
 /// A mounted disk. Dropping it unmounts it and removes the image.
 #[derive(Debug)]
 pub struct LoopDisk {
@@ -32,16 +65,22 @@ pub struct LoopDisk {
 }
 
 impl LoopDisk {
-    /// Creates an empty disk of `bytes` and mounts it on `dir`. The image is stored next to `dir`.
-    pub fn mount_on(dir: &Path, bytes: u64) -> Result<Self> {
+    /// Creates an empty disk and mounts it on `dir`. The image is stored next to `dir`.
+    pub fn mount_on(dir: &Path, spec: impl Into<DiskSpec>) -> Result<Self> {
+        let DiskSpec { file_system, bytes } = spec.into();
         ensure!(rustix::process::geteuid().is_root(), "this test needs root, to mount a disk");
         let image = dir.with_extension("img");
         let file = File::create(&image).with_context(|| format!("create {}", image.display()))?;
         // From here on, `Drop` removes the image.
         let disk = Self { image, dir: dir.to_owned() };
         file.set_len(bytes).context("make the file as large as the disk")?;
-        // No blocks are reserved for root, so that all users see the same free space.
-        run(Command::new("mkfs.ext4").args(["-q", "-F", "-b", "4096", "-m", "0"]).arg(&disk.image))?;
+        let (program, options): (_, &[&str]) = match file_system {
+            // No blocks are reserved for root, so that all users see the same free space.
+            FileSystem::Ext4 => ("mkfs.ext4", &["-F", "-b", "4096", "-m", "0"]),
+            FileSystem::Xfs if bytes < XFS_BYTES_MIN => ("mkfs.xfs", &["--unsupported"]),
+            FileSystem::Xfs => ("mkfs.xfs", &[]),
+        };
+        run(Command::new(program).arg("-q").args(options).arg(&disk.image))?;
         disk.mount()?;
         Ok(disk)
     }

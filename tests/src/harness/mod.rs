@@ -53,7 +53,7 @@ pub use grpc::{GrpcClient, GrpcStream};
 pub use holdfast_runtime::tls::AccessMode;
 pub use host_faults::HostFaults;
 pub use http::{http_builder, http_client};
-pub use loop_disk::LoopDisk;
+pub use loop_disk::{DiskSpec, FileSystem, LoopDisk};
 pub use memory::PeakMemory;
 pub use metrics::{MetricSample, Metrics, MetricsError};
 pub use nemesis::{FaultAction, FaultMix, InjectedFault, Nemesis, Schedule, ScheduledFault};

@@ -12,7 +12,7 @@ use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 
 use crate::harness::binary::Binary;
 use crate::harness::log_tail::log_tail;
-use crate::harness::loop_disk::LoopDisk;
+use crate::harness::loop_disk::{DiskSpec, LoopDisk};
 use crate::harness::network::Host;
 use crate::harness::poll::{Polled, poll};
 use crate::harness::ports::PortReservation;
@@ -189,9 +189,9 @@ impl Node {
         Ok(())
     }
 
-    /// Gives the node a private disk of `bytes`. Call this before the first start.
-    pub fn mount_disk(&mut self, bytes: u64) -> Result<()> {
-        self.disk = Some(LoopDisk::mount_on(&self.data_dir, bytes)?);
+    /// Gives the node a private disk. Call this before the first start.
+    pub fn mount_disk(&mut self, spec: impl Into<DiskSpec>) -> Result<()> {
+        self.disk = Some(LoopDisk::mount_on(&self.data_dir, spec)?);
         Ok(())
     }
 

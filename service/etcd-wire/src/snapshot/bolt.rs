@@ -12,9 +12,7 @@
 //! Numbers are little-endian, and an offset counts from its element. Pages 0 and 1 are meta pages; the newer one is valid.
 
 use std::collections::{BTreeMap, HashSet};
-use std::fs::File;
 use std::io;
-use std::os::unix::fs::FileExt;
 
 use bytes::BufMut;
 
@@ -36,6 +34,9 @@ const FREELIST: u16 = 0x10;
 type Row = (Vec<u8>, Vec<u8>);
 /// Takes a key and a value, and returns whether to continue.
 type Visitor<'v> = dyn FnMut(&[u8], &[u8]) -> io::Result<bool> + 'v;
+
+/// Fills a buffer from an offset of a file.
+pub(super) type ReadAt = dyn Fn(&mut [u8], u64) -> io::Result<()>;
 
 /// Returns whether a file begins like a bbolt database.
 #[must_use]
@@ -63,14 +64,14 @@ fn fnv(bytes: &[u8]) -> [u8; 8] {
 }
 
 pub(super) struct Reader {
-    file: File,
+    read_at: Box<ReadAt>,
     page_bytes: usize,
     buckets: BTreeMap<Vec<u8>, Vec<u8>>,
 }
 
 impl Reader {
-    pub(super) fn open(file: File) -> io::Result<Self> {
-        let mut reader = Self { file, page_bytes: 0, buckets: BTreeMap::new() };
+    pub(super) fn open(read_at: Box<ReadAt>) -> io::Result<Self> {
+        let mut reader = Self { read_at, page_bytes: 0, buckets: BTreeMap::new() };
         let first = reader.read(0, 80)?;
         reader.page_bytes = number(&first, 24, 4)?;
         let valid = [reader.read(1, 80)?, first]
@@ -97,7 +98,7 @@ impl Reader {
 
     fn read(&self, page: usize, length: usize) -> io::Result<Vec<u8>> {
         let mut bytes = vec![0; length];
-        let read = self.file.read_exact_at(&mut bytes, page.saturating_mul(self.page_bytes) as u64);
+        let read = (self.read_at)(&mut bytes, page.saturating_mul(self.page_bytes) as u64);
         read.map(|()| bytes).map_err(|error| damaged(format_args!("cannot read page {page}: {error}")))
     }
 

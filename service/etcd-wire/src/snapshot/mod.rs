@@ -11,7 +11,6 @@
 mod bolt;
 
 use std::collections::{BTreeMap, HashSet};
-use std::fs::File;
 use std::io::{self, Read, Write};
 
 use prost::Message;
@@ -80,8 +79,9 @@ fn revision_key(revision: i64, position: i64) -> Vec<u8> {
 }
 
 impl Snapshot {
-    pub fn open(file: File) -> io::Result<Self> {
-        let reader = Reader::open(file)?;
+    /// Opens a database. `read_at` fills a buffer from an offset of it.
+    pub fn open(read_at: impl Fn(&mut [u8], u64) -> io::Result<()> + 'static) -> io::Result<Self> {
+        let reader = Reader::open(Box::new(read_at))?;
         if reader.has("key") && reader.has("meta") {
             Ok(Self(reader))
         } else {

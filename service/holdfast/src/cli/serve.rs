@@ -123,12 +123,17 @@ fn start_again() -> Fatal {
 fn exposure(config: &NodeConfig) -> String {
     let api = match config.admin_token_file {
         None => "any client that can reach the API has full access",
+        Some(_) if config.protect_history => {
+            "any client that can reach the API can read and write all keys and acquire any lock (only \
+             cluster changes, backups, forced releases and deleting history require an admin token)"
+        }
         Some(_) => {
             "any client that can reach the API can read and write all keys and acquire any lock (only \
-             cluster changes, backups and forced releases require an admin token)"
+             cluster changes, backups and forced releases require an admin token), and can erase their \
+             history unless you add --protect-history=true"
         }
     };
-    let peers = match config.peer_key_file {
+    let peers = match config.peer_key_file.as_ref().filter(|_| !config.peer_key_optional) {
         None => "any host that can reach the peer port can impersonate a node",
         Some(_) => "peer connections are authenticated with the peer key but not encrypted",
     };

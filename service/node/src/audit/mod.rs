@@ -5,6 +5,7 @@
 
 mod config_releases;
 mod force_release;
+mod key_change;
 mod output;
 mod policy_change;
 mod queue;

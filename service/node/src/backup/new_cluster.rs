@@ -83,7 +83,7 @@ impl RestoreEncryption {
             return Ok(state);
         };
         let state = state.unlock(keys)?;
-        state.begin_encrypted(key)?;
+        state.switch_key(key)?;
         Ok(state)
     }
 }

@@ -9,6 +9,7 @@ use holdfast_core::domain::{KeyFingerprint, RestoreKind};
 use holdfast_etcd_wire::snapshot::{self, Snapshot};
 use holdfast_raft as raft;
 use holdfast_storage::data_dir::{NodeIdentity, Occupant, Restored};
+use holdfast_storage::encryption::PrivateFile;
 use sha2::{Digest, Sha256};
 
 use crate::backup::compression::decompress;
@@ -88,13 +89,11 @@ fn import_etcd(
     progress: impl FnMut(u64),
 ) -> Result<Restoration, RestoreError> {
     // Its pages are read out of order, which a download or a decryption does not allow.
-    // The copy is plaintext, so it must stay off a volume that is to have none.
-    let is_encrypted = request.encryption.key().is_some();
-    let copy = if is_encrypted { tempfile::tempfile()? } else { tempfile::tempfile_in(new.state.path())? };
-    if request.identify(snapshot::copy_verified(file, &copy, progress)?) != checksum {
+    let mut copy = PrivateFile::new(tempfile::tempfile_in(new.state.path())?);
+    if request.identify(snapshot::copy_verified(file, &mut copy, progress)?) != checksum {
         return Err(RestoreError::Changed);
     }
-    let snapshot = Snapshot::open(copy)?;
+    let snapshot = Snapshot::open(move |bytes, offset| copy.read_exact_at(bytes, offset))?;
     let lineage = new.lineage(Revision::new(snapshot.revision()?.unsigned_abs()), None)?;
     // The owner of a lease may have taken a lock after the snapshot, and would hold it for as long as it can renew that lease.
     let ends_leases = request.kind == RestoreKind::Recovery || request.quiet.waits();

@@ -3,6 +3,7 @@
 use std::io::Read;
 
 use holdfast_etcd_wire::snapshot::{self, Snapshot};
+use holdfast_storage::encryption::PrivateFile;
 
 use super::compression::decompress;
 use super::{BackupSummary, EtcdSummary, RestoreError, etcd, read};
@@ -26,9 +27,9 @@ pub fn verify(file: impl Read, progress: impl FnMut(u64)) -> Result<Verified, Re
         return Ok(Verified { backup: Some(read::<RestoreError>(file, progress, |_| Ok(()))?), etcd: None });
     }
     // Its pages are read out of order.
-    let copy = tempfile::tempfile()?;
-    snapshot::copy_verified(file, &copy, progress)?;
-    let snapshot = Snapshot::open(copy)?;
+    let mut copy = PrivateFile::new(tempfile::tempfile()?);
+    snapshot::copy_verified(file, &mut copy, progress)?;
+    let snapshot = Snapshot::open(move |bytes, offset| copy.read_exact_at(bytes, offset))?;
     let summary = etcd::read_keys(&snapshot, &etcd::leases_of(&snapshot)?, |_| Ok(()))?;
     Ok(Verified { backup: None, etcd: Some(summary) })
 }

@@ -67,11 +67,21 @@ pub struct ServeArgs {
     /// line: the first is used, all are accepted. Reloaded when it changes
     #[arg(long, env = "HOLDFAST_PEER_KEY_FILE", value_name = "PATH")]
     pub peer_key_file: Option<PathBuf>,
+    /// Whether this node also connects with nodes that have no peer key, so that a running cluster
+    /// can get its key without losing the quorum. The key protects nothing until all nodes have been
+    /// restarted without this flag [default: false]
+    #[arg(long, env = "HOLDFAST_PEER_KEY_OPTIONAL", value_name = "BOOL")]
+    pub peer_key_optional: Option<bool>,
     /// File with admin tokens, one per line, each of 16 to 256 visible characters. When set,
     /// cluster changes, backups and forced releases require one of the tokens. Reloaded when it
     /// changes
     #[arg(long, env = "HOLDFAST_ADMIN_TOKEN_FILE", value_name = "PATH")]
     pub admin_token_file: Option<PathBuf>,
+    /// Whether an admin token is also required to delete config history: to erase it, to change the
+    /// retention of a namespace, to delete a namespace, and for etcd's Compact. With --access
+    /// enforced, the policy decides instead [default: false]
+    #[arg(long, env = "HOLDFAST_PROTECT_HISTORY", value_name = "BOOL")]
+    pub protect_history: Option<bool>,
     /// File with the keys that encrypt the stored data, the same on all nodes and outside the data
     /// directory. Same format as --peer-key-file, but use different keys. Once all members have
     /// the same first key, the cluster encrypts its data with it, permanently: without the key,
@@ -103,7 +113,8 @@ pub struct ServeArgs {
     pub streams_max: Option<usize>,
     /// Total rate at which this node sends snapshots to new or lagging members, in megabytes
     /// per second (1 to 100000). Raise it for faster joins; lower it if transfers slow down
-    /// client requests [default: 100]
+    /// client requests. A transfer exceeds it once the log that is kept for the member is half full
+    /// [default: 100]
     #[arg(long, env = "HOLDFAST_SNAPSHOT_MB_PER_S", value_name = "MB")]
     pub snapshot_mb_per_s: Option<u64>,
     /// Size of the disk reserve, in bytes (at least 1048576). The node sets this space aside

@@ -75,8 +75,12 @@ pub struct NodeConfig {
     pub gossip_key_file: Option<PathBuf>,
     /// The file with the keys that authenticate peers.
     pub peer_key_file: Option<PathBuf>,
+    /// Whether peers without a key are accepted too.
+    pub peer_key_optional: bool,
     /// The file with the admin tokens.
     pub admin_token_file: Option<PathBuf>,
+    /// Whether anonymous requests need an admin token to delete config history.
+    pub protect_history: bool,
     /// The file with the keys that encrypt the stored data.
     pub encryption_key_file: Option<PathBuf>,
     /// Whether the API port serves the web console.
@@ -153,6 +157,15 @@ impl NodeConfig {
         let admin_token_file = args.admin_token_file.or(file.admin_token_file);
         let (access_mode, tls) =
             args.tls.resolve(file.tls, peer_key_file.as_deref(), admin_token_file.as_deref())?;
+        let peer_key_optional = args.peer_key_optional.or(file.peer_key_optional).unwrap_or(false);
+        if peer_key_optional && (peer_key_file.is_none() || access_mode.is_enforced()) {
+            let why = "it requires --peer-key-file, and --access open or permissive";
+            return Err(ConfigError::invalid("peer-key-optional", true, why));
+        }
+        let protect_history = args.protect_history.or(file.protect_history).unwrap_or(false);
+        if protect_history && admin_token_file.is_none() {
+            return Err(ConfigError::invalid("protect-history", true, "it requires --admin-token-file"));
+        }
         let etcd = args.etcd.resolve(file.etcd, host.as_deref(), access_mode)?;
         let data_dir = args.data_dir.or(file.data_dir).unwrap_or_else(|| PathBuf::from("holdfast-data"));
         let encryption_key_file = args.encryption_key_file.or(file.encryption_key_file);
@@ -176,7 +189,9 @@ impl NodeConfig {
             gossip_seeds: gossip_seeds(args.gossip_seeds.or(file.gossip_seeds).unwrap_or_default())?,
             gossip_key_file: args.gossip_key_file.or(file.gossip_key_file),
             peer_key_file,
+            peer_key_optional,
             admin_token_file,
+            protect_history,
             encryption_key_file,
             console: args.console.or(file.console).unwrap_or(true),
             access_mode,

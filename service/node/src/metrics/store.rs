@@ -27,6 +27,8 @@ pub(super) fn observe(registry: &mut Registry, service: &Service, counted: &Raft
         /// 1 if this node rejects writes that add data, or would as the leader, because its own disk or the disks of too many
         /// voters are full; otherwise 0
         "disk_is_full" => gauge(raft.is_full()),
+        /// Number of compactions of the state that did not complete since process start, usually for lack of disk space
+        "disk_failed_compactions" => gauge(counted.failed_compactions()),
         /// 1 from the raise to cluster level 5 until the older config history has been converted to its layout, otherwise 0
         "history_conversion_pending" => gauge(raft.read(|view| view.is_conversion_due()) == Ok(true)),
         /// 1 from an erasure until this node has removed the erased values from its files, otherwise 0
@@ -43,6 +45,9 @@ pub(super) fn observe(registry: &mut Registry, service: &Service, counted: &Raft
         "encryption_enabled" => gauge(keys.key.is_some()),
         /// 1 from a change of the cluster's encryption key until this node has converted all its files, otherwise 0
         "encryption_pending" => gauge(keys.is_converting()),
+        /// 1 while the first key of this node's encryption key file is not the cluster's key, so that the cluster stores
+        /// plaintext or goes on with another key; otherwise 0
+        "encryption_key_unused" => gauge(keys.awaits_change()),
         /// 1 while this node's encryption key file lacks a key that its data needs, so that it cannot restart; otherwise 0
         "encryption_key_missing" => gauge(!keys.missing().is_empty()),
         /// 1 if the consistency check found that this node's state differs from that of a quorum, which takes the node out of

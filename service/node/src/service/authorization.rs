@@ -103,7 +103,8 @@ impl Service {
     ) -> Result<()> {
         let requester = caller.requester();
         let is_privileged =
-            matches!(request, AccessRequest::Privileged { .. } | AccessRequest::Write(Command::Access(_)));
+            matches!(request, AccessRequest::Privileged { .. } | AccessRequest::Write(Command::Access(_)))
+                || (self.config.protect_history && request.deletes_history());
         match (&requester.actor, requester.is_enforced, is_privileged) {
             (Actor::AdminToken, ..) => return Ok(()),
             (Actor::Anonymous, false, true) => {

@@ -275,6 +275,7 @@ fn membership_error(error: MembershipError, replayable: bool) -> ServiceError {
             );
         }
         MembershipError::Changed { actual, .. } => ClusterRefusal::MembershipChanged(Some(actual)),
+        MembershipError::HasPlaintext => ClusterRefusal::ChangeInFlight,
         MembershipError::OtherMember(_) => ClusterRefusal::MembershipChanged(None),
         MembershipError::PartlyConnected(_) => ClusterRefusal::NotCaughtUp,
         MembershipError::Unverified(_) => ClusterRefusal::UnverifiedAddress,

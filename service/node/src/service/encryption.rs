@@ -1,6 +1,6 @@
 //! The status of encryption at rest.
 
-use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use holdfast_api::encryption::{EncryptionState, EncryptionView, MemberEncryptionView};
 use holdfast_core::domain::KeyFingerprint;
@@ -18,15 +18,26 @@ impl Service {
     pub async fn encryption(&self, caller: &Caller) -> Result<Revised<EncryptionView>> {
         let audited = self.authorize(caller, AccessRequest::Monitor).await?;
         let status = self.raft.encryption_status().await;
-        let needed: BTreeSet<_> = status.members.iter().flat_map(|member| &member.report.needed).collect();
 
         let mut view = EncryptionView::default();
         view.key = self.raft.encryption_key().map(|key| key.to_string());
         view.wanted_key = status.wanted.map(|key| key.to_string());
         view.complete = status.is_complete();
-        view.keys_in_use = as_text(needed);
+        view.keys_in_use = as_text(&status.keys_in_use());
         view.members = status.members.iter().map(member_view).collect();
         audited.finish(Ok(self.revised(view)))
+    }
+
+    /// Audits the changes of the key that this node makes as the leader. Runs for the life of the node.
+    pub(crate) fn audit_key_changes(self: Arc<Self>) -> impl Future<Output = ()> {
+        // Before the task starts, because a new cluster gets its key at once.
+        let mut changes = self.raft.watch_key_changes();
+        async move {
+            while changes.changed().await.is_ok() {
+                let change = *changes.borrow_and_update();
+                change.inspect(|change| self.audit.record_key_change(change.previous, change.key));
+            }
+        }
     }
 }
 

@@ -29,6 +29,7 @@ mod namespaces;
 mod operating;
 mod policy;
 mod prefix;
+mod private_ids;
 mod read;
 mod report;
 mod request;
@@ -148,6 +149,8 @@ pub struct Service {
     pub(crate) drain: Drain,
     pub(crate) tls: Option<Tls>,
     pub(crate) peer_keys: Option<Secret<KeyRing>>,
+    /// The flags whose secret files every user could read at the start.
+    pub(crate) readable_secrets: Vec<&'static str>,
     pub(crate) auth: Authenticator,
     pub(crate) audit: Audit,
     pub(crate) denials: DenialLog,

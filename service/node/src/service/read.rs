@@ -454,24 +454,11 @@ impl Service {
     pub(crate) fn sync_with_leader(&self, refresh: Option<KeySource>) -> BoxFuture<'_, Result<()>> {
         Box::pin(async move {
             let position = match refresh {
-                Some(source) => self.position_from_leader(&RefreshKeys(source)).await,
-                None => self.position_from_leader(&ReadIndex).await,
+                Some(source) => self.on_leader_once(&RefreshKeys(source)).await,
+                None => self.on_leader_once(&ReadIndex).await,
             };
             self.reach(position.map_err(access_undecided)?.revision).await.map_err(access_undecided)
         })
-    }
-
-    async fn position_from_leader(
-        &self,
-        operation: &impl Operation<Output = LogPosition>,
-    ) -> Result<LogPosition> {
-        let status = self.raft.status();
-        let requester = Requester::ANONYMOUS;
-        if status.leading.is_some() {
-            return operation.execute(self, &requester).await;
-        }
-        let (leader, _) = self.find_leader(&status, &mut false).await?;
-        self.forward(leader, status.term, operation, &requester, None).await.0
     }
 
     /// Waits until this node has applied a revision. A node that receives no entries fails at once, so that the client can try

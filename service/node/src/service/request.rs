@@ -13,6 +13,7 @@ use holdfast_core::limits::{ANY_KEY_BYTES_MAX, KEY_BYTES_MAX};
 use holdfast_core::{ConfigKey, NamespaceName, SessionId};
 
 use crate::config::AuditLevel;
+use crate::service::private_ids::check_private_id;
 use crate::watch::{EtcdWatch, Subject};
 
 /// The keys of a transaction or a batch that the audit log names.
@@ -73,7 +74,9 @@ impl AccessRequest<'_> {
     ) -> Result<Result<(), Denial>, Fault> {
         let needs = |needs: &[Need]| Ok(authorize(policy, requester, needs));
         match self {
-            Self::Write(command) => view.check_command(policy, requester, command),
+            Self::Write(command) => Ok(view
+                .check_command(policy, requester, command)?
+                .and(check_private_id(view, requester, command)?)),
             Self::Renew(id) => view.check_renewal(policy, requester, id),
             Self::Session(id) => view.check_session(policy, requester, id),
             Self::Watch(Subject::Session(id)) => view.check_session(policy, requester, id),
@@ -104,6 +107,17 @@ impl AccessRequest<'_> {
             Self::Monitor => needs(&[Need::Monitor]),
             Self::Privileged { need, .. } => needs(std::slice::from_ref(need)),
         }
+    }
+
+    /// Returns whether it can delete past values at once, or shorten their retention.
+    pub(super) fn deletes_history(&self) -> bool {
+        let Self::Write(command) = self else { return false };
+        matches!(
+            command.inner(),
+            Command::History(HistoryCommand::Erase(_) | HistoryCommand::SetRetention { .. })
+                | Command::DeleteNamespace { .. }
+                | Command::Etcd(EtcdCommand::Compact { .. })
+        )
     }
 
     /// Returns the name of the action in the audit log, and the lowest audit level that logs it.

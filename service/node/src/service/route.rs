@@ -109,6 +109,29 @@ impl Service {
         )
     }
 
+    /// Executes an operation of this node's own on the leader. It makes one attempt, and the caller decides about another.
+    pub(super) async fn on_leader_once<O: Operation>(&self, operation: &O) -> Result<O::Output> {
+        let status = self.raft.status();
+        let requester = Requester::ANONYMOUS;
+        if status.leading.is_some() {
+            return Box::pin(operation.execute(self, &requester)).await;
+        }
+        let (leader, _) = self.find_leader(&status, &mut false).await?;
+        let term = status.term;
+        let detail = tokio::select! {
+            biased;
+            (result, _) = self.forward(leader, term, operation, &requester, None) => return result,
+            () = self.leader_replaced(term) => "the leader changed during the request",
+            () = tokio::time::sleep(ATTEMPT_TIMEOUT) => NO_RESPONSE,
+        };
+        Err(match operation.effect() {
+            Effect::ReadOnly => ServiceError::no_leader(detail),
+            effect @ (Effect::Idempotent | Effect::WaitsUntil(_) | Effect::Once) => {
+                ServiceError::unknown(detail, effect != Effect::Once)
+            }
+        })
+    }
+
     /// Runs `attempt` with the current leader until it has a result, or must not be retried.
     pub(super) async fn route<T, F, Fut>(&self, caller: &Caller, effect: Effect, attempt: F) -> Result<T>
     where

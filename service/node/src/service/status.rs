@@ -58,6 +58,10 @@ impl Service {
             .chain(self.setting_problems())
             .chain(self.exposure())
             .chain(
+                self.weak_secrets()
+                    .map(|detail| MemberProblem::new(self.api_node_id(), "settings".to_owned(), detail)),
+            )
+            .chain(
                 self.following
                     .rival()
                     .map(|detail| MemberProblem::new(self.api_node_id(), "predecessor".to_owned(), detail)),
@@ -73,6 +77,16 @@ impl Service {
             "runs with --access open, but has the data of a secured cluster, which any client can then read";
         (!self.config.access_mode.is_secure() && (follows_secured || has_policy))
             .then(|| MemberProblem::new(self.api_node_id(), "settings".to_owned(), detail.to_owned()))
+    }
+
+    /// Describes the secrets of this node that protect less than they should.
+    pub(crate) fn weak_secrets(&self) -> impl Iterator<Item = String> {
+        let readable = self.readable_secrets.iter().map(|flag| {
+            format!("was started with a --{flag} that every user of its host can read; run `chmod o-r` on it")
+        });
+        let optional =
+            "accepts peers without a key; restart it without --peer-key-optional once all have one";
+        readable.chain(self.config.peer_key_optional.then(|| optional.to_owned()))
     }
 
     /// Returns the last entry of this node's log, unless the node serves. It belongs to the cluster's status too.
@@ -120,7 +134,7 @@ impl Service {
                 gossip: config.gossip_advertised.clone(),
                 ops: config.ops_advertised.clone(),
             },
-            // Released clients know no other value. `access` has the mode.
+            #[expect(deprecated, reason = "released clients need the field")]
             policy: AccessPolicy::Open,
             disk: Some(disk(self.data.space())),
             joint: status.membership.is_joint().then(|| [ids(old), ids(new)]),
@@ -193,11 +207,12 @@ fn members(service: &Service, status: &Status) -> Vec<MemberView> {
         let last_ack_ms = if own { Some(0) } else { status.last_ack_ms(*node) };
         let lag = last.saturating_sub(matched.unwrap_or(0));
         let consistency = service.raft.consistency_of(*node);
+        let follows = lag <= CAUGHT_UP_LAG_MAX && !service.raft.is_member_stalled(*node);
         let health = match last_ack_ms {
             Some(ms) if ms <= LIVE_ACK_MS_MAX && consistency == Some(Standing::Differs) => {
                 Health::StateDiffers
             }
-            Some(ms) if ms <= LIVE_ACK_MS_MAX && lag <= CAUGHT_UP_LAG_MAX => Health::Ok,
+            Some(ms) if ms <= LIVE_ACK_MS_MAX && follows => Health::Ok,
             Some(ms) if ms <= LIVE_ACK_MS_MAX => Health::Lagging,
             Some(_) | None => Health::Unreachable,
         };

@@ -14,7 +14,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::service::forward::{Lane, Operation};
 use crate::service::request::AccessRequest;
-use crate::service::route::ATTEMPT_TIMEOUT;
 use crate::service::route::{Effect, Executor};
 use crate::service::{Caller, ClusterRefusal, Result, Revised, Service, ServiceError};
 
@@ -153,15 +152,7 @@ impl Service {
 
     /// Proposes a command of this node itself, once.
     pub(super) async fn propose_own(&self, write: &Propose) -> Result<Revised<Success>> {
-        let status = self.raft.status();
-        let requester = Requester::ANONYMOUS;
-        if status.leading.is_some() {
-            return Box::pin(write.execute(self, &requester)).await;
-        }
-        let (leader, _) = self.find_leader(&status, &mut false).await?;
-        let forwarded = self.forward(leader, status.term, write, &requester, None);
-        let timed_out = |_| ServiceError::no_leader("the leader did not respond");
-        tokio::time::timeout(ATTEMPT_TIMEOUT, forwarded).await.map_err(timed_out)?.0
+        self.on_leader_once(write).await
     }
 
     /// Proposes a command on this node, and waits until it is applied. The state machine checks the requester's rights.

@@ -176,7 +176,13 @@ pub(super) fn page(
 fn compacted_after(view: &View<'_, impl Tables>, subject: &Subject) -> Result<Revision, Fault> {
     let meta = view.meta()?;
     Ok(match subject {
-        Subject::Config { namespace, .. } => view.compacted_revision(namespace)?.next(),
+        Subject::Config { namespace, prefixes } => {
+            let mut compacted = Revision::ZERO;
+            for prefix in prefixes.as_slice() {
+                compacted = compacted.max(view.compacted_revision_under(namespace, prefix.as_bytes())?);
+            }
+            compacted.next()
+        }
         Subject::Lock(_) | Subject::Session(_) => meta.events_compacted_revision.next(),
     })
 }
@@ -198,8 +204,7 @@ pub(super) fn list(
     if bounds.created != Some(target.created) {
         return Ok(Err(HistoryError::Gone));
     }
-    let compacted = view.compacted_revision(namespace)?;
-    if *at < compacted {
+    if at.next() < compacted_after(view, &target.subject)? {
         return Ok(Err(HistoryError::Compacted { oldest: bounds.oldest }));
     }
     let is_exact = prefixes.exact_key().is_some();

@@ -7,7 +7,6 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_runtime::keys::Secret;
 use holdfast_runtime::tls::{Stream, Tls};
 use holdfast_types::NodeId;
 use parking_lot::MutexGuard;
@@ -19,6 +18,7 @@ use crate::handshake::{self, Channel, HandshakeError, HandshakeRejection, Hello,
 use crate::limits::{CONNECT_TIMEOUT, HINT_CONNECT_TIMEOUT, TRANSFER_IDLE, WRITE_STALL};
 use crate::metrics::PeerMetrics;
 use crate::pool::{DialError, PoolShared};
+use crate::proof::PeerKeys;
 use crate::stream::{self, PeerStream};
 
 /// A connection after its handshake, and its remote address.
@@ -144,6 +144,26 @@ impl Dialer {
         within: Duration,
         channel: Channel,
     ) -> Result<Established, DialError> {
+        let keys = self.shared.identity.keys.as_ref();
+        let attempt = |keys| Box::pin(self.connect_once(tls, keys, address, within, channel));
+        match attempt(keys).await {
+            Err(DialError::Refused { rejection: HandshakeRejection::NoKey, .. })
+                if keys.is_some_and(|keys| keys.is_optional) =>
+            {
+                attempt(None).await
+            }
+            result => result,
+        }
+    }
+
+    async fn connect_once(
+        &self,
+        tls: Option<&Tls>,
+        keys: Option<&PeerKeys>,
+        address: &Arc<str>,
+        within: Duration,
+        channel: Channel,
+    ) -> Result<Established, DialError> {
         let address = || Arc::clone(address);
         let unreachable = |cause| DialError::Unreachable { address: address(), cause: Arc::new(cause) };
         let tls_failed = |cause: io::Error| match cause.kind() == io::ErrorKind::TimedOut {
@@ -157,9 +177,9 @@ impl Dialer {
             Some(tls) => tls.connect_peer(socket).await.map_err(tls_failed)?,
             None => Stream::plain(socket),
         };
-        let identity = &self.shared.identity;
-        let keys = identity.keys.as_ref().map(Secret::current);
-        if let (Some(_), Some(file)) = (&identity.tls, &identity.keys) {
+        let file = keys.map(|keys| &keys.file);
+        let keys = file.map(|file| file.current());
+        if let Some(file) = file {
             let key = keys.as_ref().map(|keys| keys.first().clone());
             stream::close_on_removal_of_key(&mut stream, file.clone(), ready(key));
         }

@@ -10,7 +10,6 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
-use holdfast_runtime::keys::{KeyRing, Secret};
 use holdfast_runtime::seeded_bugs::{self, SeededBug};
 use holdfast_runtime::tls::Tls;
 use holdfast_types::NodeId;
@@ -25,6 +24,7 @@ use crate::frame::FrameError;
 use crate::handshake::{CallChannel, Channel, HandshakeRejection};
 use crate::limits::{CONNECT_TIMEOUT, TRANSFER_IDLE, WRITE_STALL};
 use crate::metrics::PeerMetrics;
+use crate::proof::PeerKeys;
 use crate::rpc_channel::{CallError, PendingCall, RpcChannel};
 use crate::stream;
 use crate::transfer::{self, RateLimiter, SendOptions, SourceFile, TransferError};
@@ -42,7 +42,7 @@ pub struct PeerIdentity {
     /// Its software version.
     pub software: String,
     /// The keys for mutual authentication.
-    pub keys: Option<Secret<KeyRing>>,
+    pub keys: Option<PeerKeys>,
     /// The certificate and the CAs, in the secure modes.
     pub tls: Option<Tls>,
 }
@@ -160,6 +160,11 @@ impl PeerPool {
     /// Limits the combined rate of file transfers to all peers. Only the first call has an effect.
     pub fn limit_transfer_rate(&self, bytes_per_second: NonZeroU64) {
         self.shared.rate_limiter.get_or_init(|| RateLimiter::new(bytes_per_second));
+    }
+
+    /// Lets the transfers exceed that limit, or ends that.
+    pub fn suspend_transfer_limit(&self, is_suspended: bool) {
+        self.shared.rate_limiter.get().inspect(|limiter| limiter.suspend(is_suspended));
     }
 
     /// The addresses at which peers were last seen. They are dialed before the peers' names.

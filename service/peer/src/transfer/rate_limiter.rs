@@ -5,6 +5,7 @@
 //! and the network see a steady stream without bursts.
 
 use std::num::NonZeroU64;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -16,16 +17,23 @@ pub(crate) struct RateLimiter {
     bytes_per_second: NonZeroU64,
     /// The start of the next free slot; `None` before the first chunk.
     next: Mutex<Option<Instant>>,
+    is_suspended: AtomicBool,
 }
 
 impl RateLimiter {
     pub(crate) fn new(bytes_per_second: NonZeroU64) -> Self {
-        Self { bytes_per_second, next: Mutex::default() }
+        Self { bytes_per_second, next: Mutex::default(), is_suspended: AtomicBool::new(false) }
+    }
+
+    pub(crate) fn suspend(&self, is_suspended: bool) {
+        self.is_suspended.store(is_suspended, Ordering::Relaxed);
     }
 
     /// Waits until `bytes` may be read and sent. A cancelled call still uses its slot.
     pub(super) async fn acquire(&self, bytes: usize) {
-        tokio::time::sleep_until(self.reserve(bytes, Instant::now())).await;
+        if !self.is_suspended.load(Ordering::Relaxed) {
+            tokio::time::sleep_until(self.reserve(bytes, Instant::now())).await;
+        }
     }
 
     /// Reserves a slot for `bytes`, not before `now`, and returns its start.

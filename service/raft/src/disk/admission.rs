@@ -36,8 +36,10 @@ pub(super) const RECHECK_PERIOD: Duration = Duration::from_millis(10);
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Demand {
     Data,
-    /// Deleting a key adds to its history, also at the end of its session.
+    /// Deleting a key adds to its history.
     Delete,
+    /// So does the end of a session that has keys.
+    SessionEnd,
     /// It ends nothing, but leaves a record that no delete can remove.
     Record,
     /// It deletes history. That takes space, and only the next compaction frees any.
@@ -46,15 +48,16 @@ enum Demand {
     Essential,
 }
 
-/// The values of the running total at which new data and deletes stop.
+/// The values of the running total at which new data, deletes and the ends of sessions stop.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Limits {
     pub(super) data: u64,
     pub(super) deletes: u64,
+    pub(super) session_ends: u64,
 }
 
 impl Limits {
-    pub(super) const NONE: Self = Self { data: u64::MAX, deletes: u64::MAX };
+    pub(super) const NONE: Self = Self { data: u64::MAX, deletes: u64::MAX, session_ends: u64::MAX };
 }
 
 /// Running totals of the space that entries may take.
@@ -103,7 +106,7 @@ impl Handle {
         self.inner.data.space().spare_bytes.saturating_sub(ledger.admitted - ledger.measured)
     }
 
-    /// Returns the bytes that this node and a quorum have left for data and for deletes.
+    /// Returns the bytes that this node and a quorum have left for each purpose.
     fn room(&self, ledger: &Ledger) -> Limits {
         let space = self.inner.data.space();
         let spare = self.uncharged(ledger);
@@ -112,6 +115,7 @@ impl Handle {
         Limits {
             data: left(space.left_by_data(), ledger.quorum.data),
             deletes: left(space.left_by_deletes(), ledger.quorum.deletes),
+            session_ends: left(space.left_by_session_ends(), ledger.quorum.session_ends),
         }
     }
 
@@ -160,8 +164,8 @@ impl Handle {
                     bytes.max(cost.written * if demand == Demand::Data { VALUE_COPIES } else { KEY_COPIES });
             }
         }
-        let ended = command.ended_sessions();
-        if demand == Demand::Delete && !ended.is_empty() {
+        if demand == Demand::SessionEnd {
+            let ended = command.ended_sessions();
             let handle = self.clone();
             let total = move || ended.iter().map(|id| handle.session_end_growth(id, u64::MAX)).sum();
             bytes = tokio::task::spawn_blocking(total).await.unwrap_or(bytes);
@@ -172,6 +176,7 @@ impl Handle {
                 // The last one crosses the limit, so that a node which refuses data also reports that it is full.
                 Demand::Data => room.data > 0 && bytes <= room.deletes,
                 Demand::Delete => bytes <= room.deletes,
+                Demand::SessionEnd => bytes <= room.session_ends,
                 Demand::Record => room.data > 0 || bytes + LEFT_BY_RECORDS_BYTES <= room.deletes,
                 // Their jobs pace the trims.
                 Demand::Trim | Demand::Essential => true,
@@ -206,7 +211,7 @@ impl Handle {
         }
         let handle = self.clone();
         let due = due.to_vec();
-        let mut room = self.room_for_deletes();
+        let mut room = self.room(&self.inner.disks.ledger.lock()).session_ends;
         let lacks_space = move |session: &SessionRef| {
             let left = room.checked_sub(handle.session_end_growth(&session.id, room));
             room = left.unwrap_or(room);
@@ -288,7 +293,7 @@ impl Handle {
     fn has_reclaimed(&self, ledger: &Ledger) -> bool {
         let space = self.inner.data.space();
         let unflushed = (space.free_bytes + space.reserve_bytes).saturating_sub(self.uncharged(ledger));
-        unflushed < PORTION_BYTES_MIN && !self.inner.state.current().is_compacting_in_steps()
+        unflushed < PORTION_BYTES_MIN && !self.inner.state.current().is_compacting()
     }
 
     fn demand(&self, command: &Command) -> Demand {
@@ -304,12 +309,13 @@ impl Handle {
         if self.read(|view| view.leaves_only_a_record(command)) == Ok(true) {
             return Demand::Record;
         }
-        let deletes_keys = if command.writes_keys() {
-            self.read(|view| view.only_releases(command)) != Ok(true)
+        if command.ended_sessions().iter().any(|id| self.session_end_growth(id, 0) > 0) {
+            Demand::SessionEnd
+        } else if command.writes_keys() && self.read(|view| view.only_releases(command)) != Ok(true) {
+            Demand::Delete
         } else {
-            command.ended_sessions().iter().any(|id| self.session_end_growth(id, 0) > 0)
-        };
-        if deletes_keys { Demand::Delete } else { Demand::Essential }
+            Demand::Essential
+        }
     }
 
     /// Rejects a command for which there is no space, whatever its size.

@@ -9,6 +9,7 @@ use holdfast_core::NodeId;
 use holdfast_peer::{CallChannel, Peer};
 use holdfast_storage::record::RecordKind;
 use holdfast_storage::space::Fullness;
+use holdfast_storage::volume::FLOOR_BYTES;
 use tokio::time::Instant;
 
 use super::REPORT_TIMEOUT;
@@ -84,6 +85,12 @@ struct MemberSpace {
     advanced_at: Instant,
 }
 
+impl MemberSpace {
+    fn is_stuck(&self) -> bool {
+        self.reported_at.elapsed() < REPORT_AGE_MAX && STUCK_AFTER <= self.advanced_at.elapsed()
+    }
+}
+
 #[derive(Debug)]
 pub(super) struct MemberSpaces {
     members: BTreeMap<NodeId, MemberSpace>,
@@ -125,7 +132,14 @@ impl Handle {
             let lacked = VALUE_COPIES
                 * sizes.bytes_after(Some(report.flushed)).saturating_sub(sizes.bytes_after(applied));
             let limit = |room: u64| measured.saturating_add(room.saturating_sub(lacked));
-            Limits { data: limit(report.data), deletes: limit(report.deletes) }
+            // The report lacks this room, so it is derived from the member's spare bytes and this node's margin.
+            let margin = self.inner.data.space().left_by_replication() - FLOOR_BYTES;
+            let session_ends = report.deletes.max(report.snapshot.saturating_sub(margin));
+            Limits {
+                data: limit(report.data),
+                deletes: limit(report.deletes),
+                session_ends: limit(session_ends),
+            }
         });
         let now = Instant::now();
         let members = &mut disks.members.lock().members;
@@ -156,7 +170,11 @@ impl Handle {
             });
             of_sets.min().unwrap_or(u64::MAX)
         };
-        Limits { data: limit(|limits| limits.data), deletes: limit(|limits| limits.deletes) }
+        Limits {
+            data: limit(|limits| limits.data),
+            deletes: limit(|limits| limits.deletes),
+            session_ends: limit(|limits| limits.session_ends),
+        }
     }
 
     /// Returns the last reports of the members that run or may be restarting. One that has not reported since this node started
@@ -212,11 +230,15 @@ impl Handle {
         if voters.len() / 2 < found.len() { found } else { Vec::new() }
     }
 
+    /// Returns whether a member has stopped following for lack of space.
+    pub(crate) fn is_stuck_for_space(&self, node: NodeId) -> bool {
+        self.inner.disks.members.lock().members.get(&node).is_some_and(MemberSpace::is_stuck)
+    }
+
     /// Returns the report of a member that has no space for its next entries: of several, the one with the most room.
     pub(super) fn stuck_member(&self) -> Option<SpaceReport> {
         let spaces = self.inner.disks.members.lock();
-        let present = spaces.members.values().filter(|member| member.reported_at.elapsed() < REPORT_AGE_MAX);
-        let stuck = present.filter(|member| member.advanced_at.elapsed() >= STUCK_AFTER);
+        let stuck = spaces.members.values().filter(|member| member.is_stuck());
         stuck.filter_map(|member| member.report).max_by_key(|report| report.snapshot)
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   monitor ── own space ──┬─▶ admission: which commands and entries fit
-//!   members ── theirs ─────┴─▶ reclaim: purges the log, and compacts the state in steps
+//!   members ── theirs ─────┴─▶ reclaim: purges the log, and asks for compactions
 //! ```
 //!
 //! All of this works with estimates. `holdfast_storage::volume` handles a write that finds the disk full nevertheless.
@@ -26,6 +26,7 @@ use holdfast_storage::space::Fullness;
 use holdfast_storage::state_db::StateDb;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
+use tokio::time::Instant;
 
 pub use self::members::CopiesBlocked;
 pub(crate) use self::members::KIND_SPACE;
@@ -82,8 +83,9 @@ pub(super) struct DiskState {
     members: Mutex<members::MemberSpaces>,
     /// Makes the monitor measure now.
     measure: Notify,
-    /// Whether a stepwise compaction runs.
+    /// See [`Handle::is_compacting`].
     is_compacting: AtomicBool,
+    compaction_warned_at: Mutex<Option<Instant>>,
 }
 
 pub(super) async fn disk_report_of(peer: &Peer) -> Option<DiskReport> {
@@ -142,7 +144,7 @@ impl Handle {
             self.monitor_space(),
             self.reclaim_log(),
             self.reclaim_state(),
-            self.maintain_files(),
+            self.survey_files(),
             self.relieve_full_members()
         );
     }

@@ -92,7 +92,7 @@ impl Handle {
             }
         };
         let step = if space.is_tight { state.largest_flushed_file().max(demand.unflushed) } else { 0 };
-        let space = space.with_step(step, state.is_compacting_in_steps());
+        let space = space.with_step(step, state.is_compacting());
         data.report_space(space);
         let quorum = self.quorum_limits();
         let mut ledger = self.inner.disks.ledger.lock();

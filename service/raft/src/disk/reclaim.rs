@@ -1,20 +1,20 @@
-//! Frees the space of purged entries and deleted rows. RocksDB does so by itself while the disk has room for its compactions.
+//! Frees the space of purged entries, deleted rows and old snapshots. It decides what the state's compactor is asked for.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use holdfast_core::domain::Level;
 use holdfast_storage::maintenance::{Compactions, RECLAIM_BYTES_MIN, SpaceDemand};
 use holdfast_storage::snapshot_store::SnapshotStore;
 use holdfast_storage::space::{Fullness, Space};
-use holdfast_storage::state_db::VersionReclaimer;
+use holdfast_storage::state_db::{Compaction, CompactionError, StateDb, Survey};
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
 use super::admission::RECHECK_PERIOD;
 use super::monitor::{period, portion};
 use crate::Handle;
+use crate::snapshots::SnapshotSource;
 
 /// The end of the log that stays in any case. A member that lags by less needs no snapshot, for which it may have no room.
 const KEPT_LOG_BYTES: u64 = 1 << 20;
@@ -30,8 +30,14 @@ const COMPACTION_WAIT_MAX: Duration = Duration::from_secs(60);
 /// The time in which a flush and a compaction begin, also on the other members.
 const COMPACTION_START: Duration = Duration::from_secs(3);
 
-/// The interval at which the node looks for deleted versions and small files.
-const MERGE_PERIOD: Duration = Duration::from_secs(60);
+/// The shortest interval between two warnings about failed compactions.
+const WARNING_PERIOD: Duration = Duration::from_secs(30);
+/// The interval at which the node looks for dead and small files.
+const SURVEY_PERIOD: Duration = Duration::from_secs(10);
+/// A log is quiet if it has grown by less than [`KEPT_LOG_BYTES`] in this time.
+const QUIET_PERIOD: Duration = Duration::from_secs(20);
+/// A log or a snapshot of less than this is never too large for its state.
+const OVERSIZED_BYTES_MIN: u64 = 2 << 20;
 
 /// Chooses the compaction policy of a database.
 fn policy(space: &Space, SpaceDemand { files, live, .. }: SpaceDemand) -> Compactions {
@@ -49,7 +55,7 @@ impl Handle {
         &self.consistency().rebuilds.source.store
     }
 
-    /// Whether a stepwise compaction runs, or the pause after one.
+    /// Whether the backlog is being compacted, or the pause after that lasts.
     pub(super) fn is_compacting(&self) -> bool {
         self.inner.disks.is_compacting.load(Ordering::Relaxed)
     }
@@ -59,7 +65,7 @@ impl Handle {
         let began = Instant::now();
         while self.room_for_deletes() == 0
             && began.elapsed()
-                < if self.inner.state.current().is_compacting_in_steps() {
+                < if self.inner.state.current().is_compacting() {
                     COMPACTION_WAIT_MAX
                 } else {
                     COMPACTION_START
@@ -70,20 +76,38 @@ impl Handle {
         }
     }
 
-    /// Keeps the log short while space is tight.
+    /// Returns whether a log or a snapshot of this size is much larger than the state, which a new snapshot would share.
+    fn is_oversized(&self, bytes: u64) -> bool {
+        let files = self.inner.state.current().maintenance().space_demand().files;
+        OVERSIZED_BYTES_MIN.max(2 * files) < bytes
+    }
+
+    /// Keeps the log short while space is tight, and while it is both quiet and oversized.
     pub(super) async fn reclaim_log(&self) {
+        let mut quiet_from = None;
+        let mut quiet_since = Instant::now();
         loop {
+            let log = self.inner.log.db();
+            if KEPT_LOG_BYTES <= log.sizes().bytes_after(quiet_from) {
+                quiet_from = log.bounds().last;
+                quiet_since = Instant::now();
+            }
+            let is_quiet = QUIET_PERIOD <= quiet_since.elapsed();
             let space = self.inner.data.space();
             if space.is_tight {
-                self.shorten_log(&space).await;
+                self.shorten_log(&space, portion(&space)).await;
             }
-            let log = self.inner.log.db();
+            if is_quiet && self.is_oversized(self.log_bytes()) {
+                self.shorten_log(&space, KEPT_LOG_BYTES).await;
+            }
+
             let live = self.log_bytes();
             let maintain = move || {
                 let maintenance = log.maintenance();
                 maintenance.set_compactions(policy(&space, maintenance.space_demand()));
                 maintenance.check_background();
-                space.is_tight && KEPT_LOG_BYTES.max(live / 2) <= log.stale_bytes() && log.rewrite_purged()
+                let is_worth_it = KEPT_LOG_BYTES.max(live / 2) <= log.stale_bytes();
+                (space.is_tight || is_quiet) && is_worth_it && log.rewrite_purged()
             };
             if spawn_blocking(maintain).await.is_err() {
                 return;
@@ -92,12 +116,13 @@ impl Handle {
         }
     }
 
-    /// Requests a snapshot, and a purge up to the last one. Both requests fail only during shutdown.
-    async fn shorten_log(&self, space: &Space) {
+    /// Requests a snapshot if `snapshot_bytes` were applied since the last one, and a purge up to that one. Both requests fail only
+    /// during shutdown.
+    async fn shorten_log(&self, space: &Space, snapshot_bytes: u64) {
         let status = self.status();
         let log = self.inner.log.db();
         let unapplied = log.sizes().bytes_after(status.applied_index);
-        if portion(space) + unapplied <= log.sizes().bytes_after(status.snapshot_index) {
+        if snapshot_bytes + unapplied <= log.sizes().bytes_after(status.snapshot_index) {
             let _ = self.raft.trigger().snapshot().await;
         }
         let purged = status.purged_index.unwrap_or(0);
@@ -116,7 +141,7 @@ impl Handle {
         }
     }
 
-    /// Compacts the state in steps while space is tight.
+    /// Takes the place of RocksDB's own compactions of the state while space is tight.
     pub(super) async fn reclaim_state(&self) {
         loop {
             let handle = self.clone();
@@ -135,36 +160,67 @@ impl Handle {
         }
     }
 
-    /// Keeps the size and the number of the state's files in proportion to its rows. While space is tight, the stepwise compactions
-    /// do that.
-    pub(super) async fn maintain_files(&self) {
-        let mut reclaimer = VersionReclaimer::default();
+    /// Keeps the size and the number of the state's files in proportion to its rows.
+    pub(super) async fn survey_files(&self) {
+        let mut survey = Survey::default();
         loop {
-            sleep(MERGE_PERIOD).await;
+            sleep(SURVEY_PERIOD).await;
             let handle = self.clone();
-            reclaimer = spawn_blocking(move || handle.reclaim_versions(reclaimer)).await.unwrap_or_default();
-            while !self.inner.data.space().is_tight {
-                let state = self.inner.state.current();
-                if !spawn_blocking(move || state.merge_small_files()).await.unwrap_or(false) {
-                    break;
-                }
-            }
+            // After a failure, the survey begins again.
+            survey =
+                spawn_blocking(move || handle.survey_once(survey)).await.ok().flatten().unwrap_or_default();
         }
     }
 
-    /// Frees the space of deleted versions, if they are many. Blocks.
-    fn reclaim_versions(&self, mut reclaimer: VersionReclaimer) -> VersionReclaimer {
-        if self.cluster_level() >= Level::HOLDS
-            && !self.inner.data.space().is_tight
-            && let Ok(history_bytes) = self.read(|view| Ok(view.meta()?.counters.history_bytes))
-            && reclaimer.run(&self.inner.state.current(), history_bytes)
+    /// Takes one turn of the survey, and compacts what it finds. Blocks.
+    fn survey_once(&self, mut survey: Survey) -> Option<Survey> {
+        let state = self.inner.state.current();
+        // Writing the buffers back could wait for space.
+        if !state.can_flush() {
+            return Some(survey);
+        }
+        let dead =
+            state.dead_files(&mut survey).map_err(|error| self.report_compaction(&error.into())).ok()?;
+        if let Some(dead) = dead {
+            self.compact(&state, &dead).ok()?;
+        }
+        if let Some(small) = state.small_files() {
+            self.compact(&state, &small).ok()?;
+        }
+
+        let SnapshotSource { store, catch_up_tracker, .. } = &self.consistency().rebuilds.source;
+        let mut snapshots = store.newest().into_iter().chain(store.second_newest());
+        if snapshots.any(|snapshot| self.is_oversized(snapshot.size()))
+            && !catch_up_tracker.is_any_catching_up(Instant::now())
         {
-            self.snapshots().release_replaced_files();
+            store.release_replaced_files();
         }
-        reclaimer
+        Some(survey)
     }
 
-    /// Runs a compaction if one is due, and returns the pause after it. Blocks.
+    /// Runs the compactor of a state, and reports a failure. Blocks.
+    pub(crate) fn compact(&self, state: &StateDb, request: &Compaction) -> Result<(), CompactionError> {
+        let release = || {
+            if self.inner.data.space().is_tight {
+                self.snapshots().release_replaced_files();
+            }
+        };
+        state.compact(request, release).inspect_err(|error| self.report_compaction(error))
+    }
+
+    fn report_compaction(&self, error: &CompactionError) {
+        if matches!(error, CompactionError::Replaced) {
+            return;
+        }
+        self.inner.counters.compaction_failed();
+        let mut warned_at = self.inner.disks.compaction_warned_at.lock();
+        if warned_at.is_none_or(|at| WARNING_PERIOD <= at.elapsed()) {
+            *warned_at = Some(Instant::now());
+            tracing::warn!(%error, "failed to compact the state; deleted data keeps its space until the next attempt");
+        }
+    }
+
+    /// Compacts the backlog if that is due, and returns the pause after it. Blocks.
     fn compact_state(&self) -> Duration {
         let space = self.inner.data.space();
         let state = self.inner.state.current();
@@ -180,7 +236,8 @@ impl Handle {
         self.inner.disks.is_compacting.store(true, Ordering::Relaxed);
         let began = Instant::now();
         let trimmed = self.inner.counters.apply_load().background;
-        state.compact_in_steps(|| self.snapshots().release_replaced_files());
+        // A failure is reported, and counts as futile unless other steps have freed space.
+        let _ = self.compact(&state, &Compaction::backlog());
         let freed = before.files.saturating_sub(maintenance.space_demand().files);
         let is_futile = freed < KEPT_LOG_BYTES && self.inner.counters.apply_load().background == trimmed;
         if is_futile { PAUSE_MIN.max(began.elapsed() * FUTILE_PAUSES) } else { Duration::ZERO }
@@ -199,16 +256,17 @@ impl Handle {
                 .read(|view| Ok((view.meta()?.counters.history_bytes, view.highest_compacted_revision()?)));
             let Ok((history_bytes, compacted)) = history else { return };
             let state = self.inner.state.current();
-            let snapshots = Arc::clone(self.snapshots());
             if state.size() <= member.snapshot {
+                let snapshots = Arc::clone(self.snapshots());
                 // Errors mean that the node stops.
                 let _ = spawn_blocking(move || snapshots.release_replaced_files()).await;
                 let _ = self.raft.trigger().snapshot().await;
                 let _ = self.raft.trigger().purge_log(member.flushed + 1).await;
             } else if history_bytes < member.snapshot && rewritten_at.replace(compacted) != Some(compacted) {
-                // With ample space of its own, this node would keep the deleted rows in its files for long.
+                // With ample space of its own, this node keeps the deleted rows of files that are not half dead.
                 let began = Instant::now();
-                let _ = spawn_blocking(move || state.rewrite(|| snapshots.release_replaced_files())).await;
+                let handle = self.clone();
+                let _ = spawn_blocking(move || handle.compact(&state, &Compaction::everything())).await;
                 sleep(began.elapsed() * FUTILE_PAUSES).await;
             }
         }

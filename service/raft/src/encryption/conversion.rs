@@ -23,6 +23,10 @@ use crate::Handle;
 
 /// The pause after a step is this many times as long as the step.
 const PAUSES: u32 = 2;
+/// The copies of rows are compacted when they take this part of the room for new data.
+const ROOM_SHARE: u64 = 8;
+/// The room for new data that a conversion needs at any time: one step, its flush and its compaction, and as much again for clients.
+pub(super) const ROOM_BYTES_MIN: u64 = 12 << 20;
 const COMMIT_POLL_PERIOD: Duration = Duration::from_millis(100);
 /// The shortest pause after a failure. It also lasts as long as the attempt did, up to the second limit.
 const RETRY_PAUSE_MIN: Duration = Duration::from_secs(2);
@@ -42,7 +46,7 @@ impl Handle {
             next_check().await;
             let (log, state) = self.databases();
             // A snapshot of this state can outlast it. A failure is sticky.
-            if self.applied().index.is_some() && log.include_keys(&state.key_list()).is_err() {
+            if state.has_stored_rows() && log.include_keys(&state.key_list()).is_err() {
                 continue;
             }
             let Some(key) = self.encryption_key() else { continue };
@@ -126,13 +130,24 @@ impl Handle {
     ) -> io::Result<Attempt> {
         let rows = state.read(|view| view.estimated_pairs()).max(1);
         let mut next = Some(EncryptionPass::default());
-        while let Some(pass) = next.clone() {
+        while let Some(mut pass) = next.clone() {
             if is_outdated() {
                 return Ok(Attempt::Outdated);
             }
             let percent = (100 * pass.rows / rows).min(99);
             // The old rows stay until a compaction, and the copies must not take the space that clients need.
-            if self.inner.data.space().is_low {
+            let room = self.space_report().data;
+            if room / ROOM_SHARE < pass.copied_bytes {
+                self.set_activity(format!("{percent} % of the rows, compacting"));
+                let copied = pass.take_copied();
+                let handle = self.clone();
+                let state = Arc::clone(state);
+                // After a failure, the backlog's compaction frees them.
+                let _ = spawn_blocking(move || handle.compact(&state, &copied)).await?;
+                next = Some(pass);
+                continue;
+            }
+            if room < ROOM_BYTES_MIN {
                 self.set_activity(format!("{percent} % of the rows, waiting for disk space"));
                 next_check().await;
                 continue;

@@ -13,6 +13,7 @@ mod report;
 mod status;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use holdfast_core::domain::{Command, KeyFingerprint, Level};
@@ -20,6 +21,7 @@ use holdfast_core::{Member, NodeId};
 use holdfast_runtime::scheduling::next_tick;
 use holdfast_storage::encryption::join_keys;
 use parking_lot::Mutex;
+use tokio::sync::watch;
 use tokio::time::sleep_until;
 
 pub(crate) use self::report::KIND_KEYS;
@@ -43,6 +45,18 @@ pub(crate) struct Encryption {
     activity: Mutex<String>,
     /// Held during a poll.
     poll: tokio::sync::Mutex<KeyPoll>,
+    /// Whether this node is founding a cluster whose first entries set its key.
+    is_founding: AtomicBool,
+    /// The last change of the key that this node has made.
+    changes: watch::Sender<Option<KeyChange>>,
+}
+
+/// A change of the cluster's key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct KeyChange {
+    pub previous: Option<KeyFingerprint>,
+    pub key: KeyFingerprint,
 }
 
 /// The reason why the cluster's key did not change.
@@ -112,7 +126,7 @@ impl Handle {
                 continue;
             };
             match Box::pin(self.change_key(key)).await {
-                Ok(()) => tracing::info!(%key, "changed the cluster's encryption key"),
+                Ok(()) => {}
                 Err(KeyChangeError::Blocked(reason)) if reason != logged => {
                     tracing::warn!(%key, reason, "the cluster cannot use this encryption key yet");
                     logged = reason;
@@ -130,8 +144,41 @@ impl Handle {
         let leader = self.status().leading.ok_or(ProposeError::NotLeading)?;
         let guard = self.exclude_new_members().await?;
         self.check_members_for_key(key).await?;
+        let previous = self.encryption_key();
+        if previous == Some(key) {
+            return Ok(());
+        }
         let command = Command::SetEncryptionKey { fingerprint: key };
-        Ok(self.write_excluding(guard, leader, Level::HOLDS, command).await?)
+        self.write_excluding(guard, leader, Level::HOLDS, command).await?;
+        tracing::info!(%key, "changed the cluster's encryption key");
+        self.inner.encryption.changes.send_replace(Some(KeyChange { previous, key }));
+        Ok(())
+    }
+
+    /// Subscribes to the changes of the cluster's key that this node makes as the leader.
+    pub fn watch_key_changes(&self) -> watch::Receiver<Option<KeyChange>> {
+        self.inner.encryption.changes.subscribe()
+    }
+
+    /// Founds a cluster, and gives it this node's key before it takes any command or member.
+    pub(crate) async fn found_with_key(
+        &self,
+        founding: impl Future<Output = Result<(), ProposeError>>,
+    ) -> Result<(), ProposeError> {
+        let Some(key) = self.inner.data.keys().first() else { return founding.await };
+        self.inner.encryption.is_founding.store(true, Ordering::Relaxed);
+        let founded = founding.await;
+        if founded.is_ok() {
+            // After a failure, the regular attempts go on, and report the cause.
+            let _ = Box::pin(self.change_key(key)).await;
+        }
+        self.inner.encryption.is_founding.store(false, Ordering::Relaxed);
+        founded
+    }
+
+    /// Returns whether the first entries of a cluster are about to set its key.
+    pub(crate) fn awaits_first_key(&self) -> bool {
+        self.inner.encryption.is_founding.load(Ordering::Relaxed)
     }
 
     async fn check_members_for_key(&self, key: KeyFingerprint) -> Result<(), KeyChangeError> {
@@ -158,12 +205,19 @@ impl Handle {
         BTreeMap::from([(own.node_id, Member { name: own.name, ..Member::default() })])
     }
 
-    /// Checks that the nodes that are about to be added have every key that a member's snapshot can need.
+    /// Checks that the nodes that are about to be added have every key that a member's snapshot can need, and that this node
+    /// would send them no plaintext.
     pub(crate) async fn check_keys_of_joining(
         &self,
         nodes: &BTreeMap<NodeId, Member>,
     ) -> Result<(), MembershipError> {
+        if self.awaits_first_key() {
+            return Err(MembershipError::NotLeading);
+        }
         let Some(key) = self.encryption_key() else { return Ok(()) };
+        if self.inner.state.current().key_list().has_plaintext() {
+            return Err(MembershipError::HasPlaintext);
+        }
         let reports = self.key_reports().await;
         let in_use: BTreeSet<_> =
             reports.values().flat_map(|report| report.needed.iter().copied()).chain([key]).collect();

@@ -11,6 +11,7 @@ use holdfast_peer::{CallChannel, Peer};
 use holdfast_storage::record::RecordKind;
 use tokio::time::Instant;
 
+use super::conversion::ROOM_BYTES_MIN;
 use crate::Handle;
 use crate::codec::{Encoded, Malformed, PayloadReader, put_len, put_text};
 use crate::replication::network::decode_response;
@@ -20,8 +21,6 @@ pub(crate) const KIND_KEYS: u8 = 0x58;
 
 /// Connecting, the handshake and the call take four round trips.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
-/// RocksDB cannot compress encrypted rows, and has each of them twice during a compaction, beside the old files of a snapshot.
-const SPACE_FACTOR: u64 = 3;
 
 /// The keys of a member. One that refuses the call has the default.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -45,6 +44,11 @@ impl KeyReport {
     /// Returns the needed keys that its file lacks.
     pub fn missing(&self) -> Vec<KeyFingerprint> {
         self.needed.iter().copied().filter(|key| !self.offered.contains(key)).collect()
+    }
+
+    /// Returns whether its file asks for another key than the cluster has.
+    pub fn awaits_change(&self) -> bool {
+        self.offered.first().is_some_and(|first| Some(*first) != self.key)
     }
 
     /// Returns whether its files still have plaintext, or need another key than the cluster's.
@@ -121,13 +125,12 @@ impl Handle {
 
     pub(crate) async fn key_report_with_space(&self) -> KeyReport {
         let report = self.key_report();
-        if report.offered.first().is_none_or(|first| Some(*first) == report.key) {
+        if !report.awaits_change() {
             return report;
         }
         let state = self.inner.state.current();
-        let size = tokio::task::spawn_blocking(move || state.uncompressed_size()).await.unwrap_or(0);
-        // A full disk has no room even for an empty state.
-        let needed = (SPACE_FACTOR * size).max(1);
+        let growth = tokio::task::spawn_blocking(move || state.growth_by_encryption()).await.unwrap_or(0);
+        let needed = growth + ROOM_BYTES_MIN;
         KeyReport { lacking_bytes: needed.saturating_sub(self.space_report().data), ..report }
     }
 

@@ -1,6 +1,6 @@
 //! Derives the progress of a change of the key from the members' reports. It is pure.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use holdfast_core::domain::KeyFingerprint;
@@ -128,6 +128,15 @@ impl EncryptionStatus {
             report: reports.get(node).cloned().unwrap_or_default(),
         };
         Self { wanted, members: members.iter().map(member).collect() }
+    }
+
+    /// Returns the keys that members may need in order to start. One that does not respond may need any key of the others' files.
+    pub fn keys_in_use(&self) -> BTreeSet<KeyFingerprint> {
+        let reports = || self.members.iter().map(|member| &member.report);
+        let is_unknown = self.members.iter().any(|member| member.state == MemberKeyState::Unreachable)
+            && reports().any(|report| report.key.is_some());
+        let offered = reports().flat_map(|report| &report.offered).filter(|_| is_unknown);
+        reports().flat_map(|report| &report.needed).chain(offered).copied().collect()
     }
 
     /// Returns whether no member has plaintext or needs another key than the wanted one.

@@ -116,7 +116,9 @@ impl MemberReports {
         self.0.retain(|node, _| is_member && members.contains_key(node));
         let mut due = Vec::new();
         for (node, member) in members.iter().filter(|(node, _)| is_member && **node != status.node) {
-            let polled = self.0.entry(*node).or_default();
+            // A new member is polled at once, because it counts for no quorum until it has reported.
+            let new = || PolledMember { since_poll: POLL_PERIOD, ..PolledMember::default() };
+            let polled = self.0.entry(*node).or_insert_with(new);
             polled.since_poll += CHECK_PERIOD;
             let period = if status.leader == Some(*node) { POLL_PERIOD / 2 } else { POLL_PERIOD };
             if period <= polled.since_poll && !polled.is_polling {
@@ -149,7 +151,11 @@ impl MemberReports {
                 ("certificate".to_owned(), detail)
             });
             let clock = member.clock.describe().map(|detail| ("clock".to_owned(), detail));
-            let all = [member.stall.clone(), certificate, clock].into_iter().flatten();
+            let is_full = member.is_reachable && member.disk.is_some_and(|disk| !disk.has_space);
+            let space = is_full.then(|| {
+                ("space".to_owned(), "has a nearly full disk; free up space or expand its volume".to_owned())
+            });
+            let all = [member.stall.clone(), space, certificate, clock].into_iter().flatten();
             all.map(|(cause, detail)| HealthProblem { node: *node, cause, detail })
         })
     }

@@ -178,6 +178,16 @@ impl Handle {
         own.into_iter().chain(health.members.lock().problems()).collect()
     }
 
+    /// Returns whether a member reports a stall, or has stopped following for lack of space.
+    pub fn is_member_stalled(&self, node: NodeId) -> bool {
+        let health = &self.inner.health;
+        if node == self.status().node {
+            return health.reported_stall.lock().is_some();
+        }
+        let has_stall = health.members.lock().get(node).is_some_and(|member| member.stall.is_some());
+        has_stall || self.is_stuck_for_space(node)
+    }
+
     /// Returns how far the median of the voters' wall clocks is ahead of this node's, in milliseconds. Small offsets count as
     /// zero.
     pub fn median_clock_offset_ms(&self) -> i64 {

@@ -22,10 +22,13 @@ impl Handle {
     /// # Errors
     /// Nothing has changed unless it is [`ProposeError::Unknown`].
     pub async fn found(&self, command: Command, level_max: Level) -> Result<(), ProposeError> {
-        let leader = self.status().leading.ok_or(ProposeError::NotLeading)?;
-        let guard = self.exclude_new_members().await?;
-        let level = self.level_of_all_members().await?.min(level_max);
-        self.write_excluding(guard, leader, level, command).await
+        let founding = async {
+            let leader = self.status().leading.ok_or(ProposeError::NotLeading)?;
+            let guard = self.exclude_new_members().await?;
+            let level = self.level_of_all_members().await?.min(level_max);
+            self.write_excluding(guard, leader, level, command).await
+        };
+        self.found_with_key(founding).await
     }
 
     /// Raises an older cluster whenever this node leads and the members allow it. Ends when there is nothing left to raise.

@@ -76,6 +76,12 @@ pub enum MembershipError {
     /// The node to add lacks encryption keys that the members use.
     #[error("the cluster is encrypted, and the --encryption-key-file of {name} lacks {keys}")]
     KeyMissing { name: String, keys: String },
+    /// The node to add would store the leader's snapshot as it is.
+    #[error(
+        "the leader is still encrypting its files, and would send plaintext to a new member; wait with `holdfast cluster \
+         encryption --wait`"
+    )]
+    HasPlaintext,
     /// The step may or may not take effect.
     #[error("{reason}")]
     Unknown {

@@ -168,6 +168,9 @@ impl RaftPeers {
                 tokio::time::sleep(FULL_BACKOFF).await;
                 return Ok(encode_error(&"the Raft log is at its size limit"));
             }
+            if !self.handle.wait_for_apply().await {
+                return Ok(encode_error(&"too many committed entries are not applied yet"));
+            }
             // Without any entry, the request still shows whether the logs conflict, and so whether a snapshot is needed.
             let admitted = self.handle.admit_entries(&request.entries).await;
             request.entries.truncate(admitted);

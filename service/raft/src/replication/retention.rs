@@ -7,7 +7,7 @@
 //! |---|---|
 //! | 1 unit before the snapshot | Older entries are purged. |
 //! | 1 unit after the snapshot | A snapshot is taken, unless a member is [catching up](crate::snapshots::catch_up_tracker). |
-//! | Half the budget after the snapshot | While that member makes progress, large writes are throttled. |
+//! | Half the budget after the snapshot | While that member makes progress, large writes are throttled, and its snapshot is sent at full speed. |
 //! | The budget after the snapshot | A snapshot is taken regardless. |
 //! | The budget and 2 units in total | Replication to members that still block a purge is interrupted. |
 //! | The budget and 4 units in total | The node accepts no new work as leader, and no entries as follower. |
@@ -32,6 +32,11 @@ const THROTTLED_UNIT_TIME: Duration = Duration::from_secs(16);
 const UNTHROTTLED_ENTRY_BYTES: usize = 1 << 10;
 /// The fewest entries worth a purge for their number alone.
 const PURGE_ENTRIES: u64 = 1_024;
+/// openraft reads all committed entries into memory at once to apply them. So a follower takes no further ones while those have this
+/// size.
+const UNAPPLIED_BYTES_MAX: u64 = 32 << 20;
+/// The time that it waits for them before it rejects a request.
+const APPLY_TIMEOUT: Duration = Duration::from_secs(1);
 /// The log is checked whenever the Raft status changes, and at least this often.
 const CHECK_PERIOD: Duration = Duration::from_secs(1);
 
@@ -89,6 +94,19 @@ impl Handle {
         self.inner.disks.log.is_full(self.log_bytes())
     }
 
+    /// On a follower, waits a moment if applying has fallen far behind. Returns whether it can take further entries.
+    pub(crate) async fn wait_for_apply(&self) -> bool {
+        let committed = self.raft.metrics().borrow_watched().local_committed.map(|id| id.index());
+        let needed =
+            committed.and_then(|last| self.inner.log.db().sizes().purge_point(last, UNAPPLIED_BYTES_MAX));
+        match needed {
+            Some(index) if self.applied().index < Some(index) => {
+                tokio::time::timeout(APPLY_TIMEOUT, self.wait_applied(index)).await.is_ok()
+            }
+            Some(_) | None => true,
+        }
+    }
+
     /// Whether the leader may append an entry of this size for new work.
     pub(crate) fn log_admits(&self, entry_bytes: usize) -> bool {
         !self.is_log_full() && self.inner.disks.log.passes_throttle(entry_bytes, Instant::now())
@@ -126,6 +144,8 @@ impl Handle {
         let is_throttled = budget / 2 <= since_snapshot && catch_up_tracker.is_progressing(now);
         let throttle = is_throttled.then_some(WriteThrottle { unit, open_at: now });
         self.inner.disks.log.update(budget + FULL_UNITS * unit, throttle);
+        // At the limited rate, this log might be gone before the snapshot has arrived, and so might that of the next one.
+        self.inner.pool.suspend_transfer_limit(is_throttled);
         catch_up_tracker.set_over_budget(budget <= since_snapshot);
         if unit <= since_snapshot {
             // The state machine declines while it keeps the log for a member.

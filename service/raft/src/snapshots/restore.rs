@@ -20,7 +20,7 @@ use holdfast_core::domain::{
 };
 use holdfast_core::{LeaderId, Member, NodeId, Revision, SessionId, Term};
 use holdfast_storage::data_dir::DataDir;
-use holdfast_storage::state_db::StateDb;
+use holdfast_storage::state_db::{Compaction, StateDb};
 
 use crate::start::StartError;
 use crate::state_machine::{applied_row, load_machine, put_applied_row};
@@ -164,7 +164,7 @@ impl<'a> EtcdImport<'a> {
     /// Writes the last keys, and sorts the files, which would otherwise stall the node's first writes.
     pub fn finish(mut self) -> io::Result<()> {
         self.write()?;
-        Ok(self.state.rewrite(|| ()).map(drop)?)
+        self.state.compact(&Compaction::everything(), || ()).map_err(io::Error::other)
     }
 }
 

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use holdfast_storage::state_db::Compaction;
 use holdfast_storage::sticky_error::StorageError;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
@@ -97,9 +98,9 @@ impl Handle {
         self.purge_through(index).await?;
 
         let rewritten = Arc::clone(&state);
-        let store = Arc::clone(self.snapshots());
-        let rewriting = spawn_blocking(move || rewritten.rewrite(|| store.release_replaced_files()));
-        require(rewriting.await??, "the state was not rewritten; the disk may lack the space for one file")?;
+        let handle = self.clone();
+        let compacting = spawn_blocking(move || handle.compact(&rewritten, &Compaction::everything()));
+        compacting.await?.map_err(io::Error::other)?;
         spawn_blocking(before_snapshot).await??;
         let source = &self.consistency().rebuilds.source;
         let built = source.clone().builder().await.build(Flush::First).await?;

@@ -2,7 +2,7 @@
 
 use std::io;
 
-use holdfast_core::domain::{Command, Proposal};
+use holdfast_core::domain::{Command, KeyFingerprint, Proposal};
 use openraft::storage::EntryResponder;
 
 use crate::health::hash_tracker::is_comparison_index;
@@ -44,9 +44,15 @@ impl DecodedEntry {
         self.proposal.as_ref().is_some_and(|proposal| proposal.command.has_long_apply())
     }
 
+    /// Returns the encryption key that it gives the cluster.
+    pub(super) fn new_key(&self) -> Option<KeyFingerprint> {
+        let Command::SetEncryptionKey { fingerprint } = self.proposal.as_ref()?.command else { return None };
+        Some(fingerprint)
+    }
+
     /// A long entry ends its batch, so that later ones are applied on an async worker again. So does an entry at which
-    /// members compare their hashes, because a hash is recorded only at the end of a batch.
+    /// members compare their hashes, because a hash is recorded only at the end of a batch, and one that sets a key.
     pub(super) fn ends_batch(&self) -> bool {
-        self.has_long_apply() || is_comparison_index(self.entry.0.log_id.index())
+        self.has_long_apply() || self.new_key().is_some() || is_comparison_index(self.entry.0.log_id.index())
     }
 }

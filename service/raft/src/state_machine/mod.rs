@@ -18,7 +18,7 @@ use std::sync::Arc;
 
 use futures_util::{FutureExt, Stream, StreamExt};
 use holdfast_core::access::Policy;
-use holdfast_core::domain::{Event, Machine, Recount, Table};
+use holdfast_core::domain::{Event, KeyFingerprint, Machine, Recount, Table};
 use holdfast_core::{LeaderId, NodeId, Term};
 use holdfast_runtime::seeded_bugs::{SeededBug, active};
 use holdfast_storage::data_dir::DataDir;
@@ -253,6 +253,9 @@ impl StateMachine {
 
         // The other members can commit an entry before this one has synced it.
         self.wait_flushed(last.entry.0.log_id.index()).await?;
+        if let Some(key) = last.new_key() {
+            self.begin_encrypting(key).await?;
+        }
         if entries[0].is_awaited_elsewhere() {
             // Lets the commit index leave first, in case the next holder waits on a follower. Releases lead their group.
             tokio::task::yield_now().await;
@@ -284,6 +287,18 @@ impl StateMachine {
                 drop(self.notices.reserve_many(self.notices.max_capacity()).await);
                 tokio::task::yield_now().await;
             }
+        }
+        Ok(())
+    }
+
+    /// Gives a plain state its first key before the entries that follow that key are applied. So the members of a cluster that was
+    /// founded with a key never have a plain row. The conversion handles every other case.
+    async fn begin_encrypting(&self, key: KeyFingerprint) -> io::Result<()> {
+        let state = self.state.current();
+        // A standby has a key of its own.
+        let is_usable = !self.data.is_standby() && self.data.keys().require([key]).is_ok();
+        if is_usable && state.key_list().current().is_none() && state.can_flush() {
+            tokio::task::spawn_blocking(move || state.switch_key(key)).await??;
         }
         Ok(())
     }

@@ -28,6 +28,8 @@ const FORMAT_COMPRESSED: u8 = 0x81;
 const PREFIX_BYTES: usize = 5;
 const NONCE_BYTES: usize = 24;
 const TAG_BYTES: usize = 16;
+/// The most that encryption adds to a value.
+pub(crate) const OVERHEAD_BYTES: u64 = (PREFIX_BYTES + NONCE_BYTES + TAG_BYTES) as u64;
 /// Shorter values hardly repeat themselves.
 const COMPRESSED_BYTES_MIN: usize = 384;
 

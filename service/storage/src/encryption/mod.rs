@@ -7,14 +7,16 @@
 mod cipher;
 mod key_list;
 mod keys;
+mod temporary;
 
 use holdfast_core::domain::KeyFingerprint;
 use parking_lot::RwLock;
 
-pub(crate) use self::cipher::RowEncryptor;
 use self::cipher::is_encrypted;
+pub(crate) use self::cipher::{OVERHEAD_BYTES, RowEncryptor};
 pub use self::key_list::KeyList;
 pub use self::keys::Keys;
+pub use self::temporary::PrivateFile;
 use crate::wal_check::Database;
 
 /// The reason why rows cannot be encrypted or decrypted.

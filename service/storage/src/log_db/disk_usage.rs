@@ -4,6 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::sync::atomic::Ordering;
 
+use holdfast_rocksdb::{Output, compact_files};
 use rocksdb::{Range, properties};
 
 use super::{LogDb, MEMTABLE_BYTES_SWITCH, entry_key};
@@ -64,14 +65,7 @@ impl LogDb {
             self.maintenance().wait_for_compactions();
             let Ok(files) = self.log.db.live_files() else { return false };
             let names: Vec<_> = files.iter().map(|file| file.name.as_str()).collect();
-            holdfast_rocksdb::compact_files(
-                &self.log.db,
-                &names,
-                LAST_LEVEL,
-                table_file_bytes(self.path()),
-                &[],
-            )
-            .is_ok()
+            compact_files(&self.log.db, &names, Output::at(LAST_LEVEL, table_file_bytes(self.path()))).is_ok()
         };
         // The flush may have scheduled a compaction of the same files, which then fails the first attempt.
         let is_done = self.log.sticky_error.check().is_ok() && (0..2).any(|_| compact());

@@ -418,7 +418,7 @@ impl SnapshotStore {
         let state = StateDb::open(&dir)?.unlock(data.keys())?;
         state.retire();
         unused.keep();
-        data.keys().first().map(|key| state.begin_encrypted(key)).transpose()?;
+        data.keys().first().map(|key| state.switch_key(key)).transpose()?;
         Ok(state)
     }
 

@@ -7,8 +7,8 @@ use holdfast_core::domain::{KeyFingerprint, Table};
 use rocksdb::{DB, DBRawIterator, WriteBatch};
 
 use super::buffer::Span;
-use super::{StateDb, bounded, iterate};
-use crate::encryption::{DatabaseKeys, EncryptionError, KeyList, Keys, RowEncryptor};
+use super::{Compaction, StateDb, bounded, iterate};
+use crate::encryption::{DatabaseKeys, EncryptionError, KeyList, Keys, OVERHEAD_BYTES, RowEncryptor};
 use crate::record::HEADER_LEN;
 use crate::sticky_error::StorageError;
 use crate::wal_check::Database;
@@ -39,6 +39,18 @@ pub struct EncryptionPass {
     next: Vec<u8>,
     /// The number of rows that it has examined.
     pub rows: u64,
+    /// The size of the rows that it has written since the last [`Self::take_copied`], and the key at which those begin.
+    pub copied_bytes: u64,
+    copied_from: Vec<u8>,
+}
+
+impl EncryptionPass {
+    /// Returns the compaction that removes the originals of the rows that it has written since the last call.
+    pub fn take_copied(&mut self) -> Compaction {
+        self.copied_bytes = 0;
+        let from = std::mem::replace(&mut self.copied_from, self.next.clone());
+        Compaction::range(from..=self.next.clone())
+    }
 }
 
 /// The metadata and the applied position stay plain, so that every build can report the level, and a snapshot can be described
@@ -82,6 +94,12 @@ impl StateDb {
         Ok(self)
     }
 
+    /// Returns whether the database has ever had a row. Buffered rows do not count.
+    pub fn has_stored_rows(&self) -> bool {
+        // An ingested file can have the sequence number 0.
+        self.sequence() > 0 || self.maintenance().space_demand().files > 0
+    }
+
     pub fn key_list(&self) -> KeyList {
         self.keys.list()
     }
@@ -89,34 +107,31 @@ impl StateDb {
     /// Encrypts all further rows with this key, including those that are still buffered. Blocks.
     pub fn switch_key(&self, key: KeyFingerprint) -> Result<(), StorageError> {
         self.keys.process().require([key]).map_err(|error| self.fail("encrypt the state", &error))?;
-        let list = self.key_list();
-        if list.current() == Some(key) {
+        if self.key_list().current() == Some(key) {
             return Ok(());
         }
-        self.store_key_list(list.switched_to(key))
-    }
-
-    /// Makes a state that has no rows yet encrypt all of them with this key. Blocks.
-    pub fn begin_encrypted(&self, key: KeyFingerprint) -> Result<(), StorageError> {
-        self.store_key_list(KeyList::only(Some(key)))
+        self.store_key_list(|| {
+            // A database that has never had a row needs no conversion.
+            if self.has_stored_rows() { self.key_list().switched_to(key) } else { KeyList::only(Some(key)) }
+        })
     }
 
     /// Lists only the current key. The caller has made sure that no file has a row with another one, or a plain one. Blocks.
     pub fn shorten_key_list(&self) -> Result<(), StorageError> {
-        self.store_key_list(KeyList::only(self.key_list().current()))
+        self.store_key_list(|| KeyList::only(self.key_list().current()))
     }
 
-    fn store_key_list(&self, list: KeyList) -> Result<(), StorageError> {
+    fn store_key_list(&self, list: impl FnOnce() -> KeyList) -> Result<(), StorageError> {
         self.sticky_error.check()?;
+        // Held until the list is in effect, so that no row is written with a key that it lacks.
+        let _writing = self.writing.lock();
+        let list = list();
         let mut batch = WriteBatch::default();
         batch.put(KEY_LIST_KEY, list.encode(&KEY_LIST_KEY));
-        let writing = self.writing.lock();
         self.db.write_without_wal(batch).map_err(|error| self.fail("write the state", &error))?;
-        drop(writing);
 
         // Files of new versions reach the disk before the memtable, so a key must not be used before its list is durable.
         self.db.flush().map_err(|error| self.fail("flush the state", &error))?;
-        let _writing = self.writing.lock();
         self.keys.set_list(list);
         Ok(())
     }
@@ -139,7 +154,7 @@ impl StateDb {
 
     fn encrypt_rows(
         &self,
-        EncryptionPass { next, mut rows }: EncryptionPass,
+        EncryptionPass { next, mut rows, mut copied_bytes, copied_from }: EncryptionPass,
         batch: &mut WriteBatch,
     ) -> Result<Option<EncryptionPass>, RowError> {
         let Some(mut encryptor) = self.keys.encryptor()? else { return Ok(None) };
@@ -152,7 +167,8 @@ impl StateDb {
         let mut bytes = 0;
         while let Some((key, stored)) = iterator.item() {
             if rows == rows_max || bytes >= STEP_BYTES {
-                return Ok(Some(EncryptionPass { next: key.to_vec(), rows }));
+                copied_bytes += batch.size_in_bytes() as u64;
+                return Ok(Some(EncryptionPass { next: key.to_vec(), rows, copied_bytes, copied_from }));
             }
             rows += 1;
             bytes += key.len() + stored.len();
@@ -166,10 +182,15 @@ impl StateDb {
         Ok(None)
     }
 
-    /// Returns the size of the rows without RocksDB's compression, including overwritten ones. Blocks.
-    pub fn uncompressed_size(&self) -> u64 {
-        let files: u64 = holdfast_rocksdb::table_sizes(&self.db).iter().map(|table| table.row_bytes).sum();
-        files + self.maintenance().space_demand().unflushed
+    /// Returns an upper bound of the bytes by which the files grow when all rows get another key. Plain rows lose RocksDB's
+    /// compression, whereas encrypted ones keep their size. Blocks.
+    pub fn growth_by_encryption(&self) -> u64 {
+        if !self.key_list().has_plaintext() {
+            return 0;
+        }
+        let tables = holdfast_rocksdb::table_sizes(&self.db);
+        let encrypted: u64 = tables.iter().map(|table| table.row_bytes + table.rows * OVERHEAD_BYTES).sum();
+        encrypted.saturating_sub(self.maintenance().space_demand().files)
     }
 
     /// Returns the plaintext of a lookup in the database.

@@ -7,15 +7,13 @@
 
 mod ahead;
 mod buffer;
-mod deleted_versions;
+mod compactor;
 mod encryption;
 mod ingest;
 mod kept;
 mod range_cache;
-mod rewrite;
 mod row_cache;
-mod small_files;
-mod stepwise;
+mod scrubbed;
 mod write_behind;
 
 use std::ops::ControlFlow;
@@ -31,7 +29,7 @@ use rocksdb::{
 };
 
 use self::buffer::{Buffer, Span, Visitor};
-pub use self::deleted_versions::VersionReclaimer;
+pub use self::compactor::{Compaction, CompactionError, Survey};
 pub use self::encryption::{APPLIED_KEY, EncryptionPass, RAFT_ROWS};
 pub use self::kept::{KeptView, KeptViews};
 pub use self::write_behind::WriteBack;
@@ -70,7 +68,7 @@ pub struct StateDb {
     dir: RetiredDir,
     sticky_error: StickyError,
     compactions: Mutex<Compactions>,
-    /// Held during a stepwise compaction.
+    /// Held while the compactor works.
     compacting: Mutex<()>,
     keys: DatabaseKeys,
     cache: RowCache,
@@ -105,7 +103,10 @@ impl StateDb {
             .map_err(|error| StorageError::failed("open the state", path, &error))?;
         ingest::remove_leftovers(path)?;
         let state = Self::of(db, path)?;
-        state.rewrite_large_indexes();
+        // Such a file stays readable, but slowly.
+        if let Some(Err(error)) = state.large_indexes().map(|files| state.compact(&files, || ())) {
+            tracing::warn!(%error, "failed to rewrite the table files of an earlier release with smaller indexes");
+        }
         Ok(state)
     }
 
@@ -259,6 +260,19 @@ impl StateDb {
         let parts = [properties::LIVE_SST_FILES_SIZE, properties::CUR_SIZE_ALL_MEM_TABLES];
         parts.into_iter().filter_map(|part| self.db.property_int_value(part).ok().flatten()).sum::<u64>()
             + self.buffered_bytes()
+    }
+
+    /// Returns the sequence number of the last write that has reached the database.
+    #[must_use]
+    pub fn sequence(&self) -> u64 {
+        self.db.latest_sequence_number()
+    }
+
+    /// Returns whether a view from before a sequence number is open. A compaction keeps the rows that it can see.
+    #[must_use]
+    pub fn has_view_before(&self, sequence: u64) -> bool {
+        let oldest = self.db.property_int_value("rocksdb.oldest-snapshot-sequence").ok().flatten();
+        oldest.is_some_and(|oldest| (1..sequence).contains(&oldest))
     }
 
     fn buffered_bytes(&self) -> u64 {

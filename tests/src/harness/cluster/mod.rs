@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 pub use self::relayed::Relays;
 use crate::harness::binary::Binary;
 use crate::harness::http::http_builder;
-use crate::harness::loop_disk::LoopDisk;
+use crate::harness::loop_disk::{DiskSpec, LoopDisk};
 use crate::harness::metrics::Metrics;
 use crate::harness::network::Network;
 use crate::harness::node::{Node, NodeOptions};
@@ -122,14 +122,14 @@ impl Cluster {
         Self::launch_binary(binary, count, options, None).await?.formed().await
     }
 
-    /// Like [`Self::start_binary`], with a [`LoopDisk`] of `disk_bytes` for every node.
+    /// Like [`Self::start_binary`], with a [`LoopDisk`] for every node.
     pub async fn start_on_disks(
         binary: &Binary,
         count: usize,
         options: &NodeOptions,
-        disk_bytes: u64,
+        disk: impl Into<DiskSpec>,
     ) -> Result<Self> {
-        Self::launch_binary(binary, count, options, Some(disk_bytes)).await?.formed().await
+        Self::launch_binary(binary, count, options, Some(disk.into())).await?.formed().await
     }
 
     /// Starts nodes whose data directories in `scratch` already form a cluster, and waits until all serve.
@@ -174,14 +174,14 @@ impl Cluster {
         binary: &Binary,
         count: usize,
         options: &NodeOptions,
-        disk_bytes: Option<u64>,
+        disk: Option<DiskSpec>,
     ) -> Result<Self> {
         let mut cluster = Self::empty(Scratch::durable()?)?;
         for index in 0..count {
             let name = format!("n{index}");
             let mut node = Node::new(binary, cluster.scratch.path(), &name, options.clone())?;
-            if let Some(bytes) = disk_bytes {
-                node.mount_disk(bytes)?;
+            if let Some(disk) = disk {
+                node.mount_disk(disk)?;
             }
             cluster.nodes.push(node);
             cluster.first_start(index).await?;

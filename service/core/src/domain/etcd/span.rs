@@ -38,6 +38,16 @@ impl KeySpan {
         self.end.is_empty()
     }
 
+    /// Returns a prefix that all its keys have.
+    #[must_use]
+    pub fn common_prefix(&self) -> &[u8] {
+        if self.is_single() || *self == Self::prefix(self.key.clone()) {
+            return &self.key;
+        }
+        let shared = self.key.iter().zip(&self.end[..]).take_while(|(one, other)| one == other).count();
+        if self.is_unbounded() { &[] } else { &self.key[..shared] }
+    }
+
     fn is_unbounded(&self) -> bool {
         *self.end == [0]
     }

@@ -66,6 +66,30 @@ impl<T: Tables> View<'_, T> {
         Ok(self.trimmed_revision(namespace)?.max(meta.compacted_revision))
     }
 
+    /// Like [`Self::compacted_revision`], for the keys under a prefix. Versions that were compacted below level 4 count for all
+    /// prefixes.
+    pub fn compacted_revision_under(
+        &self,
+        namespace: &NamespaceName,
+        prefix: &[u8],
+    ) -> Result<Revision, Fault> {
+        let meta = self.current_meta()?;
+        if meta.level < Level::HISTORY {
+            return Ok(meta.compacted_revision);
+        }
+        Ok(self.trimmed_revision_under(namespace, prefix)?.max(meta.compacted_revision))
+    }
+
+    fn trimmed_revision_under(&self, namespace: &NamespaceName, prefix: &[u8]) -> Result<Revision, Fault> {
+        let mut trimmed = self.trimmed_revision(namespace)?;
+        // Each enclosing folder gives an upper bound, which a hash collision can only raise. So the lowest one is safe.
+        for row in folder_rows(namespace, prefix) {
+            let own: Option<Revision> = record::read(self.tables(), Table::CompactedFolder, &row)?;
+            trimmed = trimmed.min(own.unwrap_or_default());
+        }
+        Ok(trimmed)
+    }
+
     /// Returns the part of [`Self::compacted_revision`] that is the namespace's own.
     fn trimmed_revision(&self, namespace: &NamespaceName) -> Result<Revision, Fault> {
         Ok(record::read(self.tables(), Table::Compacted, &key::namespace(namespace))?.unwrap_or_default())
@@ -87,7 +111,7 @@ impl<T: Tables> View<'_, T> {
         self.check_complete_under(namespace, "", from)
     }
 
-    /// Like [`Self::check_complete`], for the keys under a prefix. Versions that were compacted below level 4 count for all prefixes.
+    /// Like [`Self::check_complete`], for the keys under a prefix.
     pub fn check_complete_under(
         &self,
         namespace: &NamespaceName,
@@ -104,12 +128,7 @@ impl<T: Tables> View<'_, T> {
             let is_inherited = from < meta.compacted_revision
                 && self.succession()?.inherited.iter().any(|revisions| revisions.contains(&from));
             let of_store = if is_inherited { Revision::ZERO } else { meta.compacted_revision };
-            oldest = self.trimmed_revision(namespace)?.max(of_store);
-            // Each enclosing folder gives an upper bound, which a hash collision can only raise. So the lowest one is safe.
-            for row in folder_rows(namespace, prefix.as_bytes()) {
-                let own: Option<Revision> = record::read(self.tables(), Table::CompactedFolder, &row)?;
-                oldest = oldest.min(own.unwrap_or_default().max(of_store));
-            }
+            oldest = self.trimmed_revision_under(namespace, prefix.as_bytes())?.max(of_store);
         }
         Ok(if from < oldest { Err(Rejection::RevisionCompacted { oldest }) } else { Ok(()) })
     }

@@ -9,6 +9,7 @@ use holdfast_backup::{Identities, Location, Store};
 use holdfast_cli::output;
 use holdfast_cli::run::runtime;
 use holdfast_runtime::exit::Fatal;
+use holdfast_storage::encryption::PrivateFile;
 use tokio::runtime::Runtime;
 
 /// The flags of the commands that read a backup.
@@ -43,6 +44,8 @@ pub(in crate::cli) fn location(file: &Path) -> Result<Option<Location>, Fatal> {
 pub(in crate::cli) enum Source {
     Input,
     File(File),
+    /// The copy of a pipe.
+    Copy(PrivateFile),
     Object(Box<(Runtime, Store)>),
 }
 
@@ -55,21 +58,22 @@ impl Source {
         Ok(Self::Object(Box::new((runtime, store))))
     }
 
-    /// Like [`Self::open`] for a backup that is read twice. A pipe, or `-`, is copied to a temporary file without a name.
+    /// Like [`Self::open`] for a backup that is read twice. A pipe, or `-`, is copied to an encrypted temporary file.
     pub(in crate::cli) fn open_rereadable(file: &Path, location: Option<Location>) -> io::Result<Self> {
         let mut source = if file == Path::new("-") { Self::Input } else { Self::open(file, location)? };
         let is_pipe = match &mut source {
             Self::Input => true,
             Self::File(file) => file.stream_position().is_err(),
-            Self::Object(_) => false,
+            Self::Copy(_) | Self::Object(_) => false,
         };
         if !is_pipe {
             return Ok(source);
         }
         let copied = tempfile::tempfile()
+            .map(PrivateFile::new)
             .and_then(|mut copy| io::copy(&mut source.read()?.0, &mut copy).map(|_| copy));
         copied
-            .map(Self::File)
+            .map(Self::Copy)
             .map_err(|error| io::Error::other(format!("cannot copy the pipe to TMPDIR: {error}")))
     }
 
@@ -86,6 +90,7 @@ impl Source {
                 let size = file.metadata().map(|file| file.len()).ok();
                 Ok((Box::new(file), size))
             }
+            Self::Copy(copy) => Ok((Box::new(copy.reader()), Some(copy.written()))),
             Self::Object(object) => {
                 let (runtime, store) = &**object;
                 let (reader, size) = runtime.block_on(Box::pin(store.read())).map_err(io::Error::other)?;

@@ -206,6 +206,8 @@ fn node_config(
         cluster_id: None,
         peer_key_file: files.map(SecureFiles::peer_key),
         admin_token_file: files.map(SecureFiles::admin_token),
+        peer_key_optional: None,
+        protect_history: None,
         encryption_key_file: None,
         console: None,
         config: None,

@@ -8,4 +8,5 @@ mod migration;
 mod patterns;
 mod quotas;
 pub(crate) mod routes;
+mod session_ids;
 mod tls;

@@ -103,3 +103,30 @@ async fn only_administrative_requests_need_a_token() -> Result<()> {
     }
     Ok(())
 }
+
+#[tokio::test]
+async fn a_protected_history_is_deleted_only_with_a_token() -> Result<()> {
+    let scratch = Scratch::new()?;
+    let file = scratch.path().join("admin.token");
+    std::fs::write(&file, OLD)?;
+    let mut options = with_file("--admin-token-file", &file)?;
+    options.args.push("--protect-history=true".to_owned());
+    let cluster = Cluster::launch(1, &options).await?;
+    let anyone = Shell::at(&cluster.endpoints())?;
+    let admin = Shell::at(&cluster.endpoints())?.with_env("HOLDFAST_TOKEN", OLD);
+    admin.text(&["cluster", "bootstrap"])?;
+    anyone.text(&["config", "put", "password", "old"])?;
+    anyone.text(&["config", "put", "password", "new"])?;
+    anyone.text(&["namespace", "create", "shop"])?;
+
+    let commands: [&[&str]; 3] = [
+        &["config", "erase", "password"],
+        &["config", "retention", "--bytes", "1MiB"],
+        &["namespace", "delete", "shop"],
+    ];
+    for command in commands {
+        anyone.refusal(DENIED, command)?;
+        admin.text(command)?;
+    }
+    Ok(())
+}

@@ -44,7 +44,7 @@ async fn wrong_keys(cluster: &Cluster, node: &Node, by: &str) -> Result<f64> {
 
 #[tokio::test]
 #[ignore = "slow: make test-all"]
-async fn the_peer_key_rotates_without_lost_connections_and_a_wrong_key_is_rejected() -> Result<()> {
+async fn the_peer_key_rotates_without_an_election_and_a_removed_or_wrong_key_is_rejected() -> Result<()> {
     // A connection that is silent for a second is dropped whatever its key, so other load on the CPUs can disturb this
     // test.
     let scratch = Scratch::new()?;
@@ -52,13 +52,21 @@ async fn the_peer_key_rotates_without_lost_connections_and_a_wrong_key_is_reject
     std::fs::write(&file, OLD)?;
     let mut cluster = Cluster::start_with(3, &with_file("--peer-key-file", &file)?).await?;
     let before = lost_connections(&cluster)?;
+    let term = cluster.status(0).await?.term;
     for (times, keys) in (1..).zip([&[OLD, NEW][..], &[NEW, OLD], &[NEW]]) {
+        ensure!(lost_connections(&cluster)? == before, "{}", cluster.nodes()[0].describe());
         distribute_keys(&cluster, &file, keys, times).await?;
         for endpoint in cluster.endpoints() {
             Shell::at(&[endpoint])?.text(&["config", "put", "app/written", &times.to_string()])?;
         }
     }
-    ensure!(lost_connections(&cluster)? == before, "{}", cluster.nodes()[0].describe());
+    // The connections that the removed key has authenticated are made again.
+    poll("every node to lose its old connections", TIMEOUT, async || match lost_connections(&cluster) {
+        Ok(lost) if lost.iter().zip(&before).all(|(lost, before)| before < lost) => Polled::Ready(()),
+        other => Polled::NotYet(format!("{other:?}")),
+    })
+    .await?;
+    ensure!(cluster.status(0).await?.term == term, "{}", cluster.nodes()[0].describe());
     // A restarted node authenticates with the new key alone.
     let follower = (cluster.wait_leader().await? + 1) % 3;
     cluster.node_mut(follower).restart()?;
@@ -104,4 +112,28 @@ async fn the_peer_key_rotates_without_lost_connections_and_a_wrong_key_is_reject
         other => Polled::NotYet(format!("{other:?}")),
     });
     joined.await.with_context(|| outsider.describe())
+}
+
+#[tokio::test]
+#[ignore = "slow: make test-all"]
+async fn a_running_cluster_gets_its_peer_key_with_a_quorum_at_every_step() -> Result<()> {
+    let scratch = Scratch::new()?;
+    let file = scratch.path().join("peer.key");
+    std::fs::write(&file, OLD)?;
+    let required = with_file("--peer-key-file", &file)?.args;
+    let optional = [&required[..], &["--peer-key-optional=true".to_owned()]].concat();
+    let mut cluster = Cluster::start(3).await?;
+    for args in [optional, required] {
+        for node in 0..3 {
+            cluster.node_mut(node).set_args(args.clone());
+            cluster.node_mut(node).restart()?;
+            cluster.wait_serving().await?;
+            for endpoint in cluster.endpoints() {
+                Shell::at(&[endpoint])?.text(&["config", "put", "app/written", "value"])?;
+            }
+        }
+        let health = String::from_utf8(Shell::at(&cluster.endpoints())?.run(&["cluster", "health"])?.stdout)?;
+        ensure!(health.contains("accepts peers without a key") == (args.len() > 2), "{health}");
+    }
+    Ok(())
 }

@@ -4,14 +4,16 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use holdfast_api::client::Client;
+use holdfast_api::cluster::DiskRoom;
 use holdfast_api::sessions::SessionRequest;
-use holdfast_tests::harness::{Binary, Cluster, NodeOptions, Polled, poll};
+use holdfast_tests::harness::{Cluster, Polled, poll};
 use rand::SeedableRng as _;
 use rand::distr::{Alphanumeric, SampleString as _};
 use rand::rngs::SmallRng;
 use serde_json::json;
 
 use super::shapes::{Shape, Units};
+use super::volumes::{Volume, with_args};
 
 const KEYS: usize = 100;
 const KEY_BYTES: usize = 4_000;
@@ -67,12 +69,59 @@ async fn sessions_that_end_together_leave_room_to_compact_their_keys() -> Result
     .await
 }
 
-async fn on_a_disk(bytes: u64, scenario: impl AsyncFnOnce(&Cluster) -> Result<()>) -> Result<()> {
-    let args =
-        ["--disk-reserve-bytes", "33554432", "--compaction-period-ms=600000"].map(str::to_owned).to_vec();
-    let options = NodeOptions { args, env: Vec::new() };
-    let cluster = Cluster::start_on_disks(&Binary::locate()?, 1, &options, bytes).await?;
-    scenario(&cluster).await.map_err(|error| cluster.explain(error))
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs root: make test-all"]
+async fn a_dead_session_with_some_keys_frees_its_lock_although_deletes_are_refused() -> Result<()> {
+    on_a_disk(256 << 20, async |cluster| {
+        let client = Client::new(cluster.endpoints())?;
+        let api = cluster.nodes()[0].api_url() + "/v1/namespaces/default";
+        client.put_session("s", &SessionRequest { ttl_ms: Some(6_000), ..SessionRequest::default() }).await?;
+        let put =
+            |number| json!({ "put": { "key": format!("{number:0200}"), "value": "x", "session": "s" } });
+        let txn = json!({ "success": Vec::from_iter((0..50).map(put)) });
+        cluster.http().post(format!("{api}/txn")).json(&txn).send().await?.error_for_status()?;
+        let claim = cluster.http().put(format!("{api}/locks/lock/claims/c")).json(&json!({ "session": "s" }));
+        claim.send().await?.error_for_status()?;
+
+        // The node takes whatever is free into its reserve, so it gets a small one.
+        cluster.node_mut(0).stop().await?;
+        std::fs::File::create(cluster.nodes()[0].data_dir().join("reserve"))?;
+        cluster.nodes()[0].disk()?.fill("filler", 12 << 20)?;
+        cluster.node_mut(0).start()?;
+        cluster.wait_serving().await?;
+        // Deletes stop at 16 MiB, and the ends of sessions at 12.
+        poll("deletes to be refused", TIMEOUT, async || {
+            let take_more = async || {
+                client.keepalive("s").await?;
+                let disk = cluster.nodes()[0].disk()?;
+                let reserve = std::fs::metadata(cluster.nodes()[0].data_dir().join("reserve"))?.len();
+                if let excess @ 1.. = (disk.free_bytes()? + reserve).saturating_sub(15 << 20) {
+                    disk.take(&format!("more-{}", rand::random::<u32>()), excess.min(4 << 20))?;
+                }
+                anyhow::Ok(client.cluster().await?.value.disk.map(|disk| disk.room))
+            };
+            match take_more().await {
+                Ok(Some(DiskRoom::Spent)) => Polled::Ready(()),
+                other => Polled::NotYet(format!("{other:?}")),
+            }
+        })
+        .await?;
+        ensure!(cluster.metric(0, "holdfast_claims").await? == 1.0);
+        poll("the lock to be free", TIMEOUT, async || match cluster.metric(0, "holdfast_claims").await {
+            Ok(0.0) => Polled::Ready(()),
+            other => Polled::NotYet(format!("{other:?}")),
+        })
+        .await
+    })
+    .await
+}
+
+async fn on_a_disk(bytes: u64, scenario: impl AsyncFn(&mut Cluster) -> Result<()>) -> Result<()> {
+    let options = with_args("--disk-reserve-bytes 33554432 --compaction-period-ms=600000");
+    for volume in Volume::in_turn().take(2) {
+        volume.run(1, bytes, &options, &scenario).await?;
+    }
+    Ok(())
 }
 
 /// Sessions with many long keys, and a further one without keys that is due last.

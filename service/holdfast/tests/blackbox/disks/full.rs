@@ -10,9 +10,11 @@ use holdfast_api::client::{Client, ClientError, WriteOptions};
 use holdfast_api::locks::ForceReleaseRequest;
 use holdfast_api::query::{Consistency, HistoryQuery, ReadQuery};
 use holdfast_api::sessions::SessionRequest;
-use holdfast_tests::harness::{Binary, Cluster, NodeOptions, Polled, poll, soak};
+use holdfast_tests::harness::{Cluster, NodeOptions, Polled, Shell, poll, soak};
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
+
+use super::volumes::{Volume, with_args};
 
 const NAMESPACE: &str = "default";
 const DISK_BYTES: u64 = 512 << 20;
@@ -41,9 +43,10 @@ async fn full_disks_lose_nothing_and_accept_writes_once_space_is_freed() -> Resu
     // Deleted keys are compacted at once.
     let args = ["--disk-reserve-bytes", RESERVE, "--compaction-period-ms", "100", "--found-history-ms", "1"];
     let options = NodeOptions { args: args.map(str::to_owned).to_vec(), env: vec![] };
-    let mut cluster = Cluster::start_on_disks(&Binary::locate()?, 3, &options, DISK_BYTES).await?;
-    let result = fill_and_recover(&mut cluster).await;
-    result.map_err(|error| cluster.explain(error))
+    for volume in Volume::each() {
+        volume.run(3, DISK_BYTES, &options, fill_and_recover).await?;
+    }
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -51,26 +54,84 @@ async fn full_disks_lose_nothing_and_accept_writes_once_space_is_freed() -> Resu
 async fn flushes_and_compactions_of_a_burst_never_take_the_last_space() -> Result<()> {
     let options =
         NodeOptions { args: ["--disk-reserve-bytes", RESERVE].map(str::to_owned).to_vec(), env: vec![] };
+    let sizes = soak::amount(vec![400], (280..480).step_by(20).collect());
+    for (free_mib, volume) in sizes.into_iter().zip(Volume::in_turn()) {
+        volume
+            .run(1, 2 * DISK_BYTES, &options, async |cluster| fill_in_a_burst(cluster, free_mib).await)
+            .await?;
+    }
+    Ok(())
+}
+
+async fn fill_in_a_burst(cluster: &Cluster, free_mib: u64) -> Result<()> {
     let large: bytes::Bytes = (0..4).flat_map(value).collect();
-    for free_mib in soak::amount(vec![400], (280..480).step_by(20).collect()) {
-        let cluster = Cluster::start_on_disks(&Binary::locate()?, 1, &options, 2 * DISK_BYTES).await?;
+    let client = Client::new(cluster.endpoints())?;
+    let disk = cluster.nodes()[0].disk()?;
+    disk.take("others", disk.free_bytes()? - (free_mib << 20))?;
+    let write = async |number| loop {
+        let url = cluster.nodes()[0].api_url() + &holdfast_api::path::config_key(NAMESPACE, &key(number));
+        let response = cluster.http().put(url).body(large.clone()).send().await?;
+        match response.status().as_u16() {
+            200 | 201 | 429 => {}
+            507 => return Ok(()),
+            other => bail!("status {other} with {free_mib} MiB: {}", response.text().await?),
+        }
+    };
+    futures_util::future::try_join_all((0..16).map(write)).await?;
+    client.get_config(NAMESPACE, &key(0), &ReadQuery::default()).await?;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs root: make test-all"]
+async fn a_used_reserve_grows_again_although_less_than_its_size_is_free() -> Result<()> {
+    const WHOLE: u64 = 256 << 20;
+    let options = with_args(&format!("--disk-reserve-bytes {WHOLE}"));
+    let scenario = async |cluster: &mut Cluster| {
         let client = Client::new(cluster.endpoints())?;
-        let disk = cluster.nodes()[0].disk()?;
-        disk.take("others", disk.free_bytes()? - (free_mib << 20))?;
-        let write = async |number| loop {
-            let url = cluster.nodes()[0].api_url() + &holdfast_api::path::config_key(NAMESPACE, &key(number));
-            let response = cluster.http().put(url).body(large.clone()).send().await?;
-            match response.status().as_u16() {
-                200 | 201 | 429 => {}
-                507 => return Ok(()),
-                other => bail!("status {other} with {free_mib} MiB: {}", response.text().await?),
-            }
+        cluster.node_mut(0).stop().await?;
+        let reserve =
+            std::fs::OpenOptions::new().write(true).open(cluster.nodes()[0].data_dir().join("reserve"))?;
+        reserve.set_len(WHOLE - (8 << 20))?;
+        cluster.nodes()[0].disk()?.fill("filler", WHOLE / 2)?;
+        cluster.node_mut(0).start()?;
+        cluster.wait_serving().await?;
+        cluster.wait_metric_above(0, "holdfast_disk_reserve_bytes", (WHOLE - 1) as f64, TIMEOUT).await?;
+        ensure!(!is_write_rejected(&client).await?);
+        Ok(())
+    };
+    for volume in Volume::each() {
+        volume.run(1, 2 * DISK_BYTES, &options, scenario).await?;
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs root: make test-all"]
+async fn a_full_member_that_lacks_few_entries_is_not_shown_as_healthy() -> Result<()> {
+    let scenario = async |cluster: &mut Cluster| {
+        let leader = cluster.wait_leader().await?;
+        let full = &cluster.nodes()[(leader + 1) % 3];
+        full.disk()?.exhaust("filler")?;
+        let client = Client::new([cluster.nodes()[leader].api_url()])?;
+        for number in 0..8 {
+            put(&client, number).await?;
+        }
+        let shell = Shell::at(&[cluster.nodes()[leader].api_url()])?;
+        let is_shown = |text: &str| {
+            let has = |word: &str| text.lines().any(|line| line.contains(full.name()) && line.contains(word));
+            has("lagging") && has("nearly full disk")
         };
-        futures_util::future::try_join_all((0..16).map(write))
-            .await
-            .map_err(|error| cluster.explain(error))?;
-        let read = client.get_config(NAMESPACE, &key(0), &ReadQuery::default()).await;
-        read.map_err(|error| cluster.explain(error.into()))?;
+        poll("the status to show it", TIMEOUT, async || match shell.text(&["cluster", "status"]) {
+            Ok(text) if is_shown(&text) => Polled::Ready(()),
+            other => Polled::NotYet(format!("{other:?}")),
+        })
+        .await?;
+        ensure!(shell.run(&["cluster", "health"])?.status.code() == Some(1));
+        Ok(())
+    };
+    for volume in Volume::each() {
+        volume.run(3, 128 << 20, &NodeOptions::default(), scenario).await?;
     }
     Ok(())
 }
@@ -78,9 +139,14 @@ async fn flushes_and_compactions_of_a_burst_never_take_the_last_space() -> Resul
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs root: make test-all"]
 async fn a_node_without_a_free_block_serves_reads_and_resumes_by_itself() -> Result<()> {
-    // With a reserve of 1 MiB.
-    let options = NodeOptions::default();
-    let mut cluster = Cluster::start_on_disks(&Binary::locate()?, 1, &options, 128 << 20).await?;
+    for volume in Volume::each() {
+        // With a reserve of 1 MiB.
+        volume.run(1, 128 << 20, &NodeOptions::default(), exhaust_and_resume).await?;
+    }
+    Ok(())
+}
+
+async fn exhaust_and_resume(cluster: &mut Cluster) -> Result<()> {
     let client = Client::new(cluster.endpoints())?;
     client
         .put_session(SESSION, &SessionRequest { ttl_ms: Some(SESSION_TTL_MS), ..SessionRequest::default() })
@@ -98,7 +164,7 @@ async fn a_node_without_a_free_block_serves_reads_and_resumes_by_itself() -> Res
     };
     cluster.nodes()[0].disk()?.exhaust("filler")?;
     for _ in 0..2 {
-        wait_until_rejected(true).await.map_err(|error| cluster.explain(error))?;
+        wait_until_rejected(true).await?;
         client.keepalive(SESSION).await?;
         ensure!(
             client.get_config(NAMESPACE, &key(15), &ReadQuery::default()).await?.value.bytes == value(15)
@@ -108,13 +174,21 @@ async fn a_node_without_a_free_block_serves_reads_and_resumes_by_itself() -> Res
     }
     cluster.nodes()[0].disk()?.remove_file("filler")?;
     wait_until_rejected(false).await?;
-    find(&cluster, &Vec::from_iter(0..16)).await
+    find(cluster, &Vec::from_iter(0..16)).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs root: make test-all"]
 async fn a_leader_without_a_free_block_gives_way_to_voters_that_can_still_release() -> Result<()> {
-    let cluster = Cluster::start_on_disks(&Binary::locate()?, 3, &NodeOptions::default(), 128 << 20).await?;
+    for volume in Volume::each() {
+        volume
+            .run(3, 128 << 20, &NodeOptions::default(), async |cluster| exhaust_the_leader(cluster).await)
+            .await?;
+    }
+    Ok(())
+}
+
+async fn exhaust_the_leader(cluster: &Cluster) -> Result<()> {
     let client = Client::new(cluster.endpoints())?;
     let session = SessionRequest { ttl_ms: Some(SESSION_TTL_MS), ..SessionRequest::default() };
     client.put_session(SESSION, &session).await?;
@@ -129,16 +203,17 @@ async fn a_leader_without_a_free_block_gives_way_to_voters_that_can_still_releas
         Ok(Some(new)) if new != leader => Polled::Ready(()),
         other => Polled::NotYet(format!("{other:?}")),
     });
-    moved.await.map_err(|error| cluster.explain(error))?;
+    moved.await?;
     let url = cluster.nodes()[(leader + 1) % 3].api_url() + "/v1/namespaces/default/locks/lock/claims/mine";
     let released = poll("a release", TIMEOUT, async || match cluster.http().delete(&url).send().await {
         Ok(response) if response.status().is_success() => Polled::Ready(()),
         other => Polled::NotYet(format!("{other:?}")),
     });
-    released.await.map_err(|error| cluster.explain(error))?;
+    released.await?;
     // A claim that never existed would only leave a tombstone.
     let problem: serde_json::Value = cluster.http().delete(url + "-unknown").send().await?.json().await?;
     ensure!(problem["status"] == 503 && problem["cause"] == "disk-full", "{problem}");
+    ensure!(problem["title"] == "Disk full", "{problem}");
     Ok(())
 }
 

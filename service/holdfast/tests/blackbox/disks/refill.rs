@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use futures_util::future::join_all;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use holdfast_tests::harness::{Binary, Cluster, NodeOptions, Polled, poll, soak};
+use holdfast_tests::harness::{Binary, Cluster, FileSystem, NodeOptions, Polled, poll, soak};
 
 use super::shapes::{NoSpace, Shape, Units};
 
@@ -52,7 +52,7 @@ async fn volumes_full_of_locks_znodes_or_releases_take_more_after_deletes() -> R
 
 async fn run_cases(cases: Vec<(Shape, Filled, u64)>) -> Result<()> {
     let mut failures = Vec::new();
-    for (shape, filled, mib) in cases {
+    for ((shape, filled, mib), file_system) in cases.into_iter().zip(FileSystem::ALL.into_iter().cycle()) {
         // The default reserve, which the harness would replace.
         let reserve = ((mib / 20).max(32) << 20).to_string();
         let options = NodeOptions {
@@ -62,15 +62,20 @@ async fn run_cases(cases: Vec<(Shape, Filled, u64)>) -> Result<()> {
         let options = if shape == Shape::Znodes { options.with_zookeeper() } else { options };
         let extra_mib = if filled == OneOfThree { 400 } else { 0 };
         let nodes = if filled == Alone { 1 } else { 3 };
-        let mut cluster =
-            Cluster::start_on_disks(&Binary::locate()?, nodes, &options, (mib + extra_mib) << 20).await?;
+        let mut cluster = Cluster::start_on_disks(
+            &Binary::locate()?,
+            nodes,
+            &options,
+            file_system.of((mib + extra_mib) << 20),
+        )
+        .await?;
         if filled == OneOfThree {
             let disk = cluster.nodes()[0].disk()?;
             disk.take("others", disk.free_bytes()? - ((mib - 32) << 20))?;
         }
         let began = Instant::now();
         let result = Box::pin(fill_twice(&mut cluster, shape, filled)).await;
-        let case = format!("{shape:?}, {filled:?}, {mib} MiB");
+        let case = format!("{shape:?}, {filled:?}, {mib} MiB of {file_system:?}");
         let outcome = match result {
             Ok(units) => format!("{units} units, and half as many again"),
             Err(error) => {

@@ -1,5 +1,6 @@
 //! Encryption at rest.
 
+mod blocked;
 mod cost;
 mod faults;
 mod plaintext;
@@ -28,14 +29,14 @@ fn key(number: u8) -> String {
     STANDARD.encode([number; 32])
 }
 
-fn fingerprint(number: u8) -> String {
+pub(crate) fn fingerprint(number: u8) -> String {
     key(number).parse::<KeyRing>().expect("a valid key").fingerprints().remove(0)
 }
 
-struct KeyFile(Scratch);
+pub(crate) struct KeyFile(Scratch);
 
 impl KeyFile {
-    fn with(keys: &[u8]) -> Result<Self> {
+    pub(crate) fn with(keys: &[u8]) -> Result<Self> {
         let file = Self(Scratch::new()?);
         file.write(keys).map(|()| file)
     }
@@ -44,13 +45,13 @@ impl KeyFile {
         self.0.path().join("encryption.keys")
     }
 
-    fn write(&self, keys: &[u8]) -> Result<()> {
+    pub(crate) fn write(&self, keys: &[u8]) -> Result<()> {
         let temporary = self.0.path().join("new");
         std::fs::write(&temporary, keys.iter().map(|number| key(*number) + "\n").collect::<String>())?;
         Ok(std::fs::rename(temporary, self.path())?)
     }
 
-    fn flag(&self) -> String {
+    pub(crate) fn flag(&self) -> String {
         format!("--encryption-key-file={}", self.path().display())
     }
 
@@ -106,12 +107,12 @@ async fn restart_with(cluster: &mut Cluster, node: usize, args: Vec<String>) -> 
 }
 
 /// Returns a text that does not compress.
-fn random_text(length: usize) -> String {
+pub(crate) fn random_text(length: usize) -> String {
     Alphanumeric.sample_string(&mut rand::rng(), length)
 }
 
 /// Lists the files with the middle of a random text, which compression cannot hide from a search.
-fn files_with(dir: &Path, text: &str) -> Result<String> {
+pub(crate) fn files_with(dir: &Path, text: &str) -> Result<String> {
     let found =
         Command::new("grep").args(["-rlF", "--exclude=*reserve*", &text[10..30]]).arg(dir).output()?;
     Ok(String::from_utf8(found.stdout)?)

@@ -1,12 +1,15 @@
 //! No value is in any file, however it got there.
 
 use anyhow::{Result, ensure};
+use holdfast_api::client::Client;
 use holdfast_etcd_wire::{PutRequest, PutResponse};
 use holdfast_tests::harness::{Access, Binary, Cluster, GrpcClient, Node, NodeOptions, Scratch, Shell};
 use holdfast_zookeeper_wire::{Client as TreeClient, ConnectRequest, Request};
 use serde_json::json;
 
-use super::{KeyFile, check_value, client, files_with, put, random_text, restart_with, wait_complete};
+use super::{
+    KeyFile, check_value, client, files_with, fingerprint, put, random_text, restart_with, wait_complete,
+};
 
 /// The texts that were stored, by the way in which they were.
 struct Markers(Vec<(&'static str, String)>);
@@ -127,4 +130,33 @@ async fn no_value_is_in_a_file_after_a_conversion_a_join_or_a_restore() -> Resul
     wait_complete(&restored, 2).await?;
     check_value(&client(&restored)?, "after/rest", value).await?;
     after.check(&restored.nodes()[0], false)
+}
+
+#[tokio::test]
+async fn a_cluster_that_is_founded_with_a_key_has_no_plaintext_from_its_first_write_on() -> Result<()> {
+    let keys = KeyFile::with(&[1])?;
+    let mut options = keys.options();
+    options.args.push("--audit-level=admin".to_owned());
+    let mut cluster = Cluster::launch(2, &options).await?;
+    cluster.bootstrap().await?;
+    let founder = Client::new([cluster.nodes()[0].api_url()])?;
+    let secret = random_text(40);
+    put(&founder, "password", &secret).await?;
+    let view = founder.cluster_encryption().await?.value;
+    ensure!(view.key == Some(fingerprint(1)) && !view.members[0].plaintext, "{view:?}");
+
+    cluster.add_voter(1).await?;
+    check_value(&Client::new([cluster.nodes()[1].api_url()])?, "password", &secret).await?;
+    let view = founder.cluster_encryption().await?.value;
+    ensure!(view.complete, "{view:?}");
+    for node in [1, 0] {
+        // A stop flushes the state.
+        cluster.node_mut(node).stop().await?;
+        ensure!(files_with(cluster.nodes()[node].data_dir(), &secret)?.is_empty());
+    }
+    let log = std::fs::read_to_string(cluster.nodes()[0].log())?;
+    let audited =
+        log.lines().filter(|line| line.contains("set-encryption-key") && line.contains(&fingerprint(1)));
+    ensure!(audited.count() == 1, "{log}");
+    Ok(())
 }

@@ -117,13 +117,13 @@ async fn a_rotation_waits_for_disk_space_before_it_starts_and_while_it_runs() ->
     let mut cluster = Cluster::start_on_disks(&Binary::locate()?, 3, &file.options(), 512 << 20).await?;
     wait_complete(&cluster, 1).await?;
     let value = random_text(4_000);
-    // The spare space is two thirds of what the rotation needs.
-    let (keys, spare_mib) = soak::amount((1_500, 12), (5_000, 40));
+    let keys = soak::amount(1_500, 5_000);
     load(&cluster, keys, |_| value.clone()).await?;
     let client = client(&cluster)?;
     let full = (cluster.wait_leader().await? + 1) % 3;
 
-    cluster.nodes()[full].disk()?.fill("filler", spare_mib << 20)?;
+    // That is too little even for one step.
+    cluster.nodes()[full].disk()?.fill("filler", 12 << 20)?;
     file.write(&[2, 1])?;
     let view = wait_state(&cluster, full, EncryptionState::NoSpace).await?;
     ensure!(view.key == Some(fingerprint(1)), "{view:?}");

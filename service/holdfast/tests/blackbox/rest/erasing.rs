@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-use holdfast_api::client::Client;
+use holdfast_api::client::{Client, WriteOptions};
 use holdfast_api::config::EraseRequest;
 use holdfast_tests::harness::{Binary, Cluster, NodeOptions};
 
@@ -42,4 +42,31 @@ async fn an_erasure_ends_although_clients_keep_writing_its_key() -> Result<()> {
         written = futures_util::future::try_join_all((0..WRITERS).map(write)) => bail!("the writers stopped: {written:?}"),
         erased = tokio::time::timeout(TIMEOUT, erase) => erased.context("the erasure did not end")?,
     }
+}
+
+#[tokio::test]
+async fn an_erasure_does_not_end_the_watches_of_other_folders() -> Result<()> {
+    let cluster = Cluster::start(1).await?;
+    let client = Client::new(cluster.endpoints())?;
+    let put = async |key, value| {
+        client.put_config("default", key, value, "text/plain", &WriteOptions::default()).await
+    };
+    let first = put("app/mode", "old").await?.revision.context("a write has a revision")?;
+    put("db/password", "leaked").await?;
+    put("db/password", "changed").await?;
+    client.erase("default", &EraseRequest::key("db/password")).await?;
+
+    let watch = async |prefix: &str| {
+        let path = format!("/v1/namespaces/default/watch?prefix={prefix}&from_revision={first}");
+        cluster.http().get(cluster.nodes()[0].api_url() + &path).send().await
+    };
+    for prefix in ["db/", ""] {
+        ensure!(watch(prefix).await?.status() == 410, "{prefix:?}");
+    }
+    let mut events = watch("app/").await?.error_for_status()?;
+    let mut text = String::new();
+    while !text.contains("app/mode") {
+        text += &String::from_utf8_lossy(&events.chunk().await?.context("the watch has ended")?);
+    }
+    Ok(())
 }

@@ -157,7 +157,7 @@ impl EtcdWatcher {
         let oldest = view
             .etcd_floor(&watch.namespace)?
             .unwrap_or_default()
-            .max(view.compacted_revision(&watch.namespace)?.next());
+            .max(view.compacted_revision_under(&watch.namespace, watch.span.common_prefix())?.next());
         let start = watch.start.unwrap_or_else(|| meta.revision.next()).max(created);
         Ok(Self {
             watch: Arc::new(watch),
@@ -391,7 +391,9 @@ fn add_previous(
         let (key, item) = event.key_and_item();
         if item.is_none_or(|item| item.version > 1) {
             let Some(previous) = view.superseded_item(&watch.namespace, key, last)? else {
-                return Err(ServiceError::WatchCompacted(view.compacted_revision(&watch.namespace)?.next()));
+                return Err(ServiceError::WatchCompacted(
+                    view.compacted_revision_under(&watch.namespace, watch.span.common_prefix())?.next(),
+                ));
             };
             bytes += previous.value.len();
             event.previous = Some(previous);
@@ -413,7 +415,7 @@ fn page(
     if view.namespace(&watch.namespace)?.is_none_or(|namespace| namespace.create_revision != created) {
         return Err(Rejection::NamespaceNotFound.into());
     }
-    let compacted = view.compacted_revision(&watch.namespace)?;
+    let compacted = view.compacted_revision_under(&watch.namespace, watch.span.common_prefix())?;
     if after < compacted {
         return Err(ServiceError::WatchCompacted(compacted.next()));
     }

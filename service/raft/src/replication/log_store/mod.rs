@@ -34,7 +34,7 @@ use crate::probe::{self, RaftStep};
 use crate::replication::log_clock::LogClock;
 use crate::types::{Entry, LeaderId, LogId, TypeConfig, Vote};
 
-/// A read for replication or apply returns at most this many bytes plus one entry, which is itself at most 4 MiB.
+/// A read for replication returns at most this many bytes plus one entry, which is itself at most 4 MiB.
 const READ_BYTES_MAX: usize = 2 << 20;
 
 /// The log of this node. Clones share it; each is also a reader.
@@ -271,18 +271,6 @@ impl RaftLogReader<TypeConfig> for LogStore {
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<Entry>, io::Error> {
         self.read(start, end)
-    }
-
-    async fn entries_stream<RB>(
-        &mut self,
-        range: RB,
-    ) -> impl Stream<Item = Result<Entry, io::Error>> + OptionalSend
-    where
-        RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
-    {
-        let store = self.clone();
-        let mut range = bounds_of(&range);
-        one_by_one(move || store.next_entries(&mut range))
     }
 
     async fn leader_bounded_stream<RB>(
