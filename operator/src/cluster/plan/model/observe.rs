@@ -154,6 +154,7 @@ impl ClusterModel {
             membership_log_id: disk.membership.as_ref().map(|now| now.log_id.clone()),
             members: members.unwrap_or_default(),
             this_node,
+            #[expect(deprecated, reason = "released clients need the field")]
             policy: AccessPolicy::Open,
             disk: None,
             joint: None,
