@@ -515,6 +515,15 @@ async fn add(
     };
     let membership = cluster.join(joining, &theirs.this_node, goal, on_progress).await?;
     drop(progress);
+    if let Ok(keys) = cluster.client().cluster_encryption().await
+        && keys.value.key.is_none()
+        && keys.value.members.iter().any(|member| member.id == theirs.node_id && !member.keys.is_empty())
+    {
+        output::warning(&format!(
+            "{} has an encryption key, but stores plaintext until all members have it; see `holdfast cluster encryption`",
+            printable(&theirs.name)
+        ));
+    }
     let role = membership.members.iter().find(|member| member.id == theirs.node_id).map(|member| member.role);
     let done = match role {
         Some(MemberRole::Voter) => format!("{} ({}) is a voter", theirs.name, theirs.node_id),

@@ -237,6 +237,9 @@ pub fn advice(error: &ClientError) -> Option<&'static str> {
         ClientError::Problem(problem) if cause(problem) == Some("quiet-period") => Some(
             "wait; if no earlier holder can still be working, an admin can end it with `holdfast cluster resume`",
         ),
+        ClientError::Problem(problem) if cause(problem) == Some("disk-full") => {
+            advice_on(ErrorCode::DiskReserve)
+        }
         ClientError::Problem(problem) if cause(problem) == Some("standby") => {
             Some("add the address of the primary to --endpoint or HOLDFAST_ENDPOINT, or read with --stale")
         }
@@ -329,7 +332,7 @@ const fn advice_on(code: ErrorCode) -> Option<&'static str> {
             "add other nodes to this cluster with `holdfast cluster add`; to bootstrap a new cluster, use a \
              node with an empty data directory"
         }
-        ErrorCode::ChangeInFlight => "retry shortly; only one membership change can run at a time",
+        ErrorCode::ChangeInFlight => "retry when the change that is in progress has ended",
         ErrorCode::MembershipChanged => {
             "check `holdfast cluster status`, then retry if the change is still needed"
         }

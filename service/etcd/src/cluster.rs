@@ -12,7 +12,7 @@ use holdfast_etcd_wire::{
     AuthenticateResponse, Empty, HashResponse, HeaderResponse, KeyValue, Member, MemberListResponse,
     MoveLeaderRequest, RangeRequest, RevisionRequest, SnapshotResponse, StatusResponse,
 };
-use holdfast_node::service::{EtcdMember, EtcdStatus, Revised};
+use holdfast_node::service::{EtcdMember, EtcdStatus, Revised, ServiceError};
 
 use crate::call::Call;
 use crate::error::{Code, Result, Status};
@@ -113,8 +113,11 @@ pub(crate) fn snapshot(call: Arc<Call>, _: Bytes) -> BoxFuture<'static, Result<R
 
 /// As in etcd, the response has no header.
 pub(crate) async fn defragment(call: &Call, _: Empty) -> Result<Empty> {
-    call.service().etcd_defragment(&call.caller, &call.api.namespace).await?;
-    Ok(Empty {})
+    match call.service().etcd_defragment(&call.caller, &call.api.namespace).await {
+        // etcd's clients retry this code, and show its text.
+        Err(ServiceError::Overloaded(detail)) => Err(Status::new(Code::Unavailable, detail)),
+        result => Ok(result.map(|()| Empty {})?),
+    }
 }
 
 /// Returns a checksum of this node's keys at a revision.

@@ -105,7 +105,7 @@ impl Node {
                 .await
                 .map_err(|error| Fatal::new(error.exit, format!("{}; {KEY_FILE_ADVICE}", error.reason)))?;
         let tls = Tls::follow(config.access_mode, config.tls.as_ref(), &mut loops).await?;
-        let readable_secrets = crate::warnings::readable_secrets(&config);
+        let readable_secrets = crate::warnings::readable_secrets(&config).into();
         let auth = Authenticator::new(admin_tokens);
         let audit = Audit::start(&config)?;
         let data = open_data(&config, Keys::new(encryption_keys)).await?;

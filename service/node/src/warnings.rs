@@ -1,4 +1,4 @@
-//! Logs the mistakes of configuration that do not stop a node.
+//! Finds the mistakes of configuration that do not stop a node.
 
 use std::collections::BTreeSet;
 use std::os::unix::fs::MetadataExt as _;
@@ -6,6 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_core::access::Kind;
 use holdfast_runtime::scheduling::next_tick;
 use jiff::{SignedDuration, Timestamp};
 
@@ -13,6 +14,7 @@ use crate::config::NodeConfig;
 use crate::service::Service;
 
 const CHECK_PERIOD: Duration = Duration::from_secs(1);
+const FILE_CHECK_PERIOD: Duration = Duration::from_secs(5);
 /// The time before the expiry of a certificate from which a node warns, unless a quarter of its lifetime is shorter.
 const EXPIRY_NOTICE: SignedDuration = SignedDuration::from_hours(14 * 24);
 
@@ -36,9 +38,61 @@ fn is_readable_by_all(path: &Path) -> bool {
     allows(&path, 0o004) && path.ancestors().skip(1).all(|folder| allows(folder, 0o001))
 }
 
-/// Logs each warning when it begins to apply. Runs for the life of a node in a secure mode.
+impl Service {
+    /// Returns the causes and descriptions of the warnings that only this node can know. It reports them to the other members.
+    pub(crate) fn own_warnings(&self) -> Vec<(&'static str, String)> {
+        let config = self.config();
+        let mut settings = Vec::from_iter(self.readable_secrets.lock().iter().map(|flag| {
+            format!("has a --{flag} that every user of its host can read; run `chmod o-r` on it")
+        }));
+        if config.peer_key_optional {
+            settings.push(
+                "accepts peers without a key; restart it without --peer-key-optional once all have one"
+                    .to_owned(),
+            );
+        }
+        // As after a restore without the old flags.
+        let follows_secured = config.standby.as_ref().is_some_and(|standby| standby.is_secure());
+        let has_policy = self.policy().records(Kind::Binding).next().is_some();
+        if !config.access_mode.is_secure() && (follows_secured || has_policy) {
+            settings.push(
+                "runs with --access open, but has the data of a secured cluster, which any client can then read".to_owned(),
+            );
+        }
+        let erase = self
+            .raft
+            .scrub_failure()
+            .map(|why| ("erase", format!("still has erased values in its files: {why}")));
+        settings.into_iter().map(|detail| ("settings", detail)).chain(erase).collect()
+    }
+}
+
+/// Logs each warning when it begins to apply. Runs for the life of the node.
 pub(crate) async fn run(service: Arc<Service>) {
-    service.weak_secrets().for_each(|detail| tracing::warn!("this node {detail}"));
+    tokio::join!(watch_secret_files(&service), watch_credentials(&service));
+}
+
+/// A rotation replaces a file, and so its mode.
+async fn watch_secret_files(service: &Arc<Service>) {
+    let mut logged = Vec::new();
+    loop {
+        let readable = service.readable_secrets.lock().clone();
+        for flag in readable.iter().filter(|flag| !logged.contains(*flag)) {
+            tracing::warn!("every user of this host can read the --{flag}; run `chmod o-r` on it");
+        }
+        logged = readable;
+        tokio::time::sleep_until(next_tick(FILE_CHECK_PERIOD)).await;
+        let service = Arc::clone(service);
+        let check = move || {
+            let readable = readable_secrets(service.config());
+            *service.readable_secrets.lock() = readable;
+        };
+        // It fails only while the node exits.
+        let _ = tokio::task::spawn_blocking(check).await;
+    }
+}
+
+async fn watch_credentials(service: &Service) {
     let mut logged = BTreeSet::new();
     while let Some(tls) = service.tls() {
         let own = tls.certificate();

@@ -236,6 +236,7 @@ pub(super) struct Inner {
     pub(super) scrubbing: tokio::sync::Mutex<()>,
     /// The erasures that are known to be scrubbed.
     pub(super) scrubbed: AtomicU64,
+    pub(super) scrub_failure: Mutex<Option<String>>,
     status: watch::Receiver<Arc<Status>>,
     applied: watch::Receiver<AppliedPosition>,
     releases_changed: watch::Receiver<()>,
@@ -334,6 +335,7 @@ impl Handle {
                 lineage,
                 scrubbing: tokio::sync::Mutex::default(),
                 scrubbed: AtomicU64::new(0),
+                scrub_failure: Mutex::default(),
                 status,
                 applied,
                 releases_changed,

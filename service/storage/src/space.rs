@@ -162,6 +162,12 @@ impl Space {
         self.wanted_reserve_bytes + SLACK_BYTES
     }
 
+    /// Returns the bytes that must be freed before the node has this much room for new data.
+    pub fn lacking_for_data(&self, bytes: u64) -> u64 {
+        let hysteresis = if self.fullness == Fullness::Ample { 0 } else { HYSTERESIS_BYTES };
+        (self.left_by_data() + bytes.max(hysteresis)).saturating_sub(self.spare_bytes)
+    }
+
     /// Returns the spare bytes at which a leader refuses deletes, which add to the history.
     pub fn left_by_deletes(&self) -> u64 {
         self.spent_bytes().max(self.step_bytes + SPENT_BYTES)
@@ -256,6 +262,15 @@ mod tests {
     fn writes_resume_only_above_the_hysteresis() {
         for before in [Reserve, Spent, Exhausted] {
             assert_eq!([63, 64].map(|free| measured(before, free, 0).fullness), [Reserve, Ample]);
+        }
+    }
+
+    #[test]
+    fn freeing_the_lacking_bytes_is_enough() {
+        for free in [3, 20, 47, 50] {
+            let space = measured(Ample, free, 0);
+            let after = measured(space.fullness, free + space.lacking_for_data(12 * MIB) / MIB, 0);
+            assert_eq!((after.fullness, after.lacking_for_data(12 * MIB)), (Ample, 0), "{free} MiB");
         }
     }
 

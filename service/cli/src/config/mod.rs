@@ -182,9 +182,10 @@ enum Command {
     /// Erase the earlier values of a key or prefix for good
     ///
     /// They leave the history and later backups at once, and each member then rewrites its files.
-    /// Current values stay, so delete or replace a secret first. The namespace as a whole can no
-    /// longer be listed, watched or rolled back from before the last of them was replaced. In a
-    /// secure cluster, this requires the role owner.
+    /// `holdfast cluster health` warns while a member fails to do that.
+    /// Current values stay, so delete or replace a secret first. Their folder, and those above it,
+    /// can no longer be listed, watched or rolled back from before the last of them was replaced.
+    /// In a secure cluster, this requires the role owner.
     #[command(
         verbatim_doc_comment,
         after_help = "Examples:

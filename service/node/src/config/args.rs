@@ -78,7 +78,7 @@ pub struct ServeArgs {
     #[arg(long, env = "HOLDFAST_ADMIN_TOKEN_FILE", value_name = "PATH")]
     pub admin_token_file: Option<PathBuf>,
     /// Whether an admin token is also required to delete config history: to erase it, to change the
-    /// retention of a namespace, to delete a namespace, and for etcd's Compact. With --access
+    /// retention of a namespace or of releases, to delete either, and for etcd's Compact. With --access
     /// enforced, the policy decides instead [default: false]
     #[arg(long, env = "HOLDFAST_PROTECT_HISTORY", value_name = "BOOL")]
     pub protect_history: Option<bool>,

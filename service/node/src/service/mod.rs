@@ -149,8 +149,8 @@ pub struct Service {
     pub(crate) drain: Drain,
     pub(crate) tls: Option<Tls>,
     pub(crate) peer_keys: Option<Secret<KeyRing>>,
-    /// The flags whose secret files every user could read at the start.
-    pub(crate) readable_secrets: Vec<&'static str>,
+    /// The flags whose secret files every user can read.
+    pub(crate) readable_secrets: parking_lot::Mutex<Vec<&'static str>>,
     pub(crate) auth: Authenticator,
     pub(crate) audit: Audit,
     pub(crate) denials: DenialLog,

@@ -6,7 +6,7 @@ use std::fmt;
 use holdfast_core::access::{AccessChange, Denial, Need, Policy, Requester, Resource, Verb, authorize};
 use holdfast_core::domain::{
     ClaimRef, Command, EtcdCommand, EtcdOp, EtcdTxn, Fault, HistoryCommand, KeySpan, LockCommand, LockRef,
-    Tables, TxnOp, View,
+    NewRelease, Tables, TxnOp, View,
 };
 use holdfast_core::domain::{ReleaseAction, ReleaseCommand, RolloutAction, TreeAction, ZnodeOp};
 use holdfast_core::limits::{ANY_KEY_BYTES_MAX, KEY_BYTES_MAX};
@@ -112,6 +112,12 @@ impl AccessRequest<'_> {
     /// Returns whether it can delete past values at once, or shorten their retention.
     pub(super) fn deletes_history(&self) -> bool {
         let Self::Write(command) = self else { return false };
+        if let Command::History(HistoryCommand::Release(release)) = command.inner() {
+            return matches!(
+                release.action,
+                ReleaseAction::Delete(_) | ReleaseAction::Create(NewRelease { keep: Some(_), .. })
+            );
+        }
         matches!(
             command.inner(),
             Command::History(HistoryCommand::Erase(_) | HistoryCommand::SetRetention { .. })

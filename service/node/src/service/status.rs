@@ -8,7 +8,6 @@ use holdfast_api::cluster::{
     MemberView, MembershipView, NodeId as ApiNodeId, NodeView, Phase, SnapshotProgress,
 };
 use holdfast_api::gossip::GossipView;
-use holdfast_core::access::Kind;
 use holdfast_core::agreement::Standing;
 use holdfast_core::membership::{CAUGHT_UP_LAG_MAX, LIVE_ACK_MS_MAX};
 use holdfast_core::{Member, NodeId, Suffrage};
@@ -56,37 +55,13 @@ impl Service {
             .map(|problem| MemberProblem::new(api_id(problem.node), problem.cause, problem.detail))
             .chain(self.api_problems())
             .chain(self.setting_problems())
-            .chain(self.exposure())
-            .chain(
-                self.weak_secrets()
-                    .map(|detail| MemberProblem::new(self.api_node_id(), "settings".to_owned(), detail)),
-            )
+            .chain(self.member_warnings())
             .chain(
                 self.following
                     .rival()
                     .map(|detail| MemberProblem::new(self.api_node_id(), "predecessor".to_owned(), detail)),
             )
             .collect()
-    }
-
-    /// Warns if this node serves the data of a secured cluster to anyone, as after a restore without the old flags.
-    fn exposure(&self) -> Option<MemberProblem> {
-        let follows_secured = self.config.standby.as_ref().is_some_and(|config| config.is_secure());
-        let has_policy = self.policy().records(Kind::Binding).next().is_some();
-        let detail =
-            "runs with --access open, but has the data of a secured cluster, which any client can then read";
-        (!self.config.access_mode.is_secure() && (follows_secured || has_policy))
-            .then(|| MemberProblem::new(self.api_node_id(), "settings".to_owned(), detail.to_owned()))
-    }
-
-    /// Describes the secrets of this node that protect less than they should.
-    pub(crate) fn weak_secrets(&self) -> impl Iterator<Item = String> {
-        let readable = self.readable_secrets.iter().map(|flag| {
-            format!("was started with a --{flag} that every user of its host can read; run `chmod o-r` on it")
-        });
-        let optional =
-            "accepts peers without a key; restart it without --peer-key-optional once all have one";
-        readable.chain(self.config.peer_key_optional.then(|| optional.to_owned()))
     }
 
     /// Returns the last entry of this node's log, unless the node serves. It belongs to the cluster's status too.

@@ -14,6 +14,7 @@ use std::time::Duration;
 use holdfast_core::domain::KeyFingerprint;
 use holdfast_runtime::seeded_bugs::{SeededBug, active};
 use holdfast_storage::encryption::KeyList;
+use holdfast_storage::log_db::LogDb;
 use holdfast_storage::state_db::{EncryptionPass, StateDb};
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
@@ -40,6 +41,10 @@ enum Attempt {
     Outdated,
 }
 
+fn has_only(key: KeyFingerprint, log: &LogDb, state: &StateDb) -> bool {
+    [log.key_list(), state.key_list()].iter().all(|list| *list == KeyList::only(Some(key)))
+}
+
 impl Handle {
     pub(super) async fn convert_files(&self) {
         loop {
@@ -50,7 +55,7 @@ impl Handle {
                 continue;
             }
             let Some(key) = self.encryption_key() else { continue };
-            if [log.key_list(), state.key_list()].iter().all(|list| *list == KeyList::only(Some(key))) {
+            if has_only(key, &log, &state) {
                 continue;
             }
 
@@ -94,6 +99,10 @@ impl Handle {
             }
             let switched = Arc::clone(&state);
             spawn_blocking(move || switched.switch_key(key)).await??;
+            // A state without rows has nothing to convert.
+            if has_only(key, &log, &state) {
+                return Ok(Attempt::Complete);
+            }
             if active(SeededBug::KeyListShortenedEarly) {
                 spawn_blocking(move || state.shorten_key_list().and_then(|()| log.shorten_key_list()))
                     .await??;
@@ -114,10 +123,11 @@ impl Handle {
         }
 
         self.set_activity("compacting");
-        self.scrub_with(move || state.shorten_key_list()).await?;
+        let scrubbed = self.scrub_with(move || state.shorten_key_list()).await;
         if is_outdated() {
             return Ok(Attempt::Outdated);
         }
+        scrubbed?;
         spawn_blocking(move || log.shorten_key_list()).await??;
         Ok(Attempt::Complete)
     }
@@ -128,13 +138,12 @@ impl Handle {
         state: &Arc<StateDb>,
         is_outdated: impl Fn() -> bool,
     ) -> io::Result<Attempt> {
-        let rows = state.read(|view| view.estimated_pairs()).max(1);
         let mut next = Some(EncryptionPass::default());
         while let Some(mut pass) = next.clone() {
             if is_outdated() {
                 return Ok(Attempt::Outdated);
             }
-            let percent = (100 * pass.rows / rows).min(99);
+            let percent = state.encrypted_percent(&pass);
             // The old rows stay until a compaction, and the copies must not take the space that clients need.
             let room = self.space_report().data;
             if room / ROOM_SHARE < pass.copied_bytes {

@@ -91,6 +91,9 @@ impl fmt::Display for MemberEncryption {
                     report.lacking_bytes.div_ceil(1 << 20)
                 )
             }
+            MemberKeyState::Ready if report.key.is_none() && !report.activity.is_empty() => {
+                write!(f, "{name} waits for {}", report.activity)
+            }
             MemberKeyState::Ready => {
                 write!(f, "{name} is ready, and waits for the other members and the leader")
             }

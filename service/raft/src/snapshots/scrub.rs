@@ -45,6 +45,13 @@ impl Handle {
         self.inner.scrubbed.load(Ordering::Relaxed) < self.read(|view| view.erasures()).unwrap_or(0)
     }
 
+    /// Returns why the last attempt has left erased values in this node's files, if it has.
+    #[must_use]
+    pub fn scrub_failure(&self) -> Option<String> {
+        let failure = self.inner.scrub_failure.lock().clone();
+        failure.filter(|_| self.is_scrub_due())
+    }
+
     /// Scrubs the files after each erasure. Runs for the life of the node.
     pub async fn scrub_after_erasures(self) {
         loop {
@@ -58,7 +65,9 @@ impl Handle {
                 .store(spawn_blocking(move || state.scrubbed()).await.unwrap_or(0), Ordering::Relaxed);
             if self.is_scrub_due() {
                 let began = Instant::now();
-                match self.scrub().await {
+                let scrubbed = self.scrub().await;
+                *self.inner.scrub_failure.lock() = scrubbed.as_ref().err().map(ToString::to_string);
+                match scrubbed {
                     Ok(()) => tracing::info!(
                         elapsed_ms = began.elapsed().as_millis(),
                         "removed erased values from this node's files"

@@ -4,7 +4,7 @@ use std::ops::ControlFlow;
 use std::path::Path;
 
 use holdfast_core::domain::{KeyFingerprint, Table};
-use rocksdb::{DB, DBRawIterator, WriteBatch};
+use rocksdb::{DB, DBRawIterator, Range, WriteBatch};
 
 use super::buffer::Span;
 use super::{Compaction, StateDb, bounded, iterate};
@@ -37,8 +37,6 @@ pub(super) enum RowError {
 #[non_exhaustive]
 pub struct EncryptionPass {
     next: Vec<u8>,
-    /// The number of rows that it has examined.
-    pub rows: u64,
     /// The size of the rows that it has written since the last [`Self::take_copied`], and the key at which those begin.
     pub copied_bytes: u64,
     copied_from: Vec<u8>,
@@ -154,7 +152,7 @@ impl StateDb {
 
     fn encrypt_rows(
         &self,
-        EncryptionPass { next, mut rows, mut copied_bytes, copied_from }: EncryptionPass,
+        EncryptionPass { next, mut copied_bytes, copied_from }: EncryptionPass,
         batch: &mut WriteBatch,
     ) -> Result<Option<EncryptionPass>, RowError> {
         let Some(mut encryptor) = self.keys.encryptor()? else { return Ok(None) };
@@ -163,12 +161,12 @@ impl StateDb {
         let mut iterator = self.db.raw_iterator_opt(options);
         iterator.seek(&next);
 
-        let rows_max = rows + STEP_ROWS;
+        let mut rows = 0;
         let mut bytes = 0;
         while let Some((key, stored)) = iterator.item() {
-            if rows == rows_max || bytes >= STEP_BYTES {
+            if rows == STEP_ROWS || bytes >= STEP_BYTES {
                 copied_bytes += batch.size_in_bytes() as u64;
-                return Ok(Some(EncryptionPass { next: key.to_vec(), rows, copied_bytes, copied_from }));
+                return Ok(Some(EncryptionPass { next: key.to_vec(), copied_bytes, copied_from }));
             }
             rows += 1;
             bytes += key.len() + stored.len();
@@ -180,6 +178,13 @@ impl StateDb {
         }
         iterator.status()?;
         Ok(None)
+    }
+
+    /// Estimates the part of the files that a pass has covered, in percent.
+    pub fn encrypted_percent(&self, pass: &EncryptionPass) -> u64 {
+        let ranges = [Range::new(&[], &pass.next), Range::new(&[], &[RAFT_ROWS + 1])];
+        let sizes = self.db.get_approximate_sizes(&ranges);
+        (100 * sizes[0] / sizes[1].max(1)).min(99)
     }
 
     /// Returns an upper bound of the bytes by which the files grow when all rows get another key. Plain rows lose RocksDB's

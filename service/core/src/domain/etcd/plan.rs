@@ -8,8 +8,8 @@ use crate::domain::keys::config::{ConfigHead, NewValue};
 use crate::domain::keys::prefix::PlanError;
 use crate::domain::sessions::session::Session;
 use crate::domain::{
-    EtcdCompare, EtcdLimit, EtcdOp, EtcdPut, EtcdTarget, EtcdTxn, Meta, ReadBudget, Rejection, Table, Tables,
-    View, tables::key, tables::record,
+    EtcdCompare, EtcdLimit, EtcdOp, EtcdPut, EtcdTarget, EtcdTxn, KeySpan, Meta, ReadBudget, Rejection,
+    Table, Tables, View, tables::key, tables::record,
 };
 use crate::limits::LEASE_KEYS_MAX;
 use crate::{ConfigKey, NamespaceName, Revision, SessionId};
@@ -31,8 +31,10 @@ pub(super) fn signed(number: u64) -> i64 {
 impl<T: Tables> View<'_, T> {
     /// Plans a transaction as a write of keys.
     pub(crate) fn plan_etcd_write(&self, txn: &EtcdTxn, plan: &mut WritePlan<'_>) -> Result<(), PlanError> {
+        // Apply is frozen, so the ranges of a write depend on the history of the whole namespace.
+        let meta = self.current_meta()?;
         let EtcdPlan { branches, deleted, changes } =
-            self.plan_etcd(plan.write.namespace(), txn, &*self.current_meta()?, &mut ReadBudget::entry())?;
+            self.plan_etcd(plan.write.namespace(), txn, &meta, &mut ReadBudget::entry(), |_| &[])?;
         plan.branches = branches;
         plan.deleted = deleted;
         let changes = changes.into_iter().map(|(key, (head, put))| {
@@ -52,13 +54,14 @@ impl<T: Tables> View<'_, T> {
         Ok(())
     }
 
-    /// Plans a transaction, which need not write.
+    /// Plans a transaction, which need not write. `history_of` returns the prefix whose history a range at a revision needs.
     pub(crate) fn plan_etcd<'t>(
         &self,
         namespace: &NamespaceName,
         txn: &'t EtcdTxn,
         meta: &Meta,
         budget: &mut ReadBudget,
+        history_of: fn(&KeySpan) -> &[u8],
     ) -> Result<EtcdPlan<'t>, PlanError> {
         self.namespace(namespace)?.ok_or(Rejection::NamespaceNotFound)?;
         let mut plan = EtcdPlan::default();
@@ -77,7 +80,7 @@ impl<T: Tables> View<'_, T> {
             if let EtcdOp::Range(range) = op
                 && let Some(at) = range.at
             {
-                self.check_etcd_revision(namespace, at, meta)?;
+                self.check_etcd_revision(namespace, history_of(&range.span), at, meta)?;
             } else if let EtcdOp::Delete { span, prev_kv: _ } = op {
                 let before = plan.changes.len();
                 self.each_head(namespace, span, budget, |key, head, _| {
@@ -174,10 +177,14 @@ impl<T: Tables> View<'_, T> {
     fn check_etcd_revision(
         &self,
         namespace: &NamespaceName,
+        prefix: &[u8],
         at: Revision,
         meta: &Meta,
     ) -> Result<(), PlanError> {
-        let oldest = self.etcd_floor(namespace)?.unwrap_or_default().max(self.compacted_revision(namespace)?);
+        let oldest = self
+            .etcd_floor(namespace)?
+            .unwrap_or_default()
+            .max(self.compacted_revision_under(namespace, prefix)?);
         if at < oldest {
             return Err(Rejection::RevisionCompacted { oldest }.into());
         }

@@ -115,7 +115,7 @@ impl<T: Tables> View<'_, T> {
     pub fn check_complete_under(
         &self,
         namespace: &NamespaceName,
-        prefix: &str,
+        prefix: impl AsRef<[u8]>,
         from: Revision,
     ) -> Result<Result<(), Rejection>, Fault> {
         let meta = self.current_meta()?;
@@ -128,7 +128,7 @@ impl<T: Tables> View<'_, T> {
             let is_inherited = from < meta.compacted_revision
                 && self.succession()?.inherited.iter().any(|revisions| revisions.contains(&from));
             let of_store = if is_inherited { Revision::ZERO } else { meta.compacted_revision };
-            oldest = self.trimmed_revision_under(namespace, prefix.as_bytes())?.max(of_store);
+            oldest = self.trimmed_revision_under(namespace, prefix.as_ref())?.max(of_store);
         }
         Ok(if from < oldest { Err(Rejection::RevisionCompacted { oldest }) } else { Ok(()) })
     }

@@ -118,8 +118,12 @@ async fn a_protected_history_is_deleted_only_with_a_token() -> Result<()> {
     anyone.text(&["config", "put", "password", "old"])?;
     anyone.text(&["config", "put", "password", "new"])?;
     anyone.text(&["namespace", "create", "shop"])?;
+    anyone.text(&["config", "put", "app/mode", "old"])?;
+    anyone.text(&["config", "release", "create", "app/", "--name", "first"])?;
 
-    let commands: [&[&str]; 3] = [
+    let commands: [&[&str]; 5] = [
+        &["config", "release", "rm", "app/", "first"],
+        &["config", "release", "create", "app/", "--keep", "1"],
         &["config", "erase", "password"],
         &["config", "retention", "--bytes", "1MiB"],
         &["namespace", "delete", "shop"],

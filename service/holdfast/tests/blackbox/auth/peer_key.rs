@@ -132,8 +132,17 @@ async fn a_running_cluster_gets_its_peer_key_with_a_quorum_at_every_step() -> Re
                 Shell::at(&[endpoint])?.text(&["config", "put", "app/written", "value"])?;
             }
         }
-        let health = String::from_utf8(Shell::at(&cluster.endpoints())?.run(&["cluster", "health"])?.stdout)?;
-        ensure!(health.contains("accepts peers without a key") == (args.len() > 2), "{health}");
+        let shell = Shell::at(&cluster.endpoints())?;
+        let warned = if args.len() > 2 { 3 } else { 0 };
+        poll("a warning for each member that has the flag", TIMEOUT, async || {
+            match shell.text(&["cluster", "health"]) {
+                Ok(text) if text.matches("accepts peers without a key").count() == warned => {
+                    Polled::Ready(())
+                }
+                other => Polled::NotYet(format!("{other:?}")),
+            }
+        })
+        .await?;
     }
     Ok(())
 }

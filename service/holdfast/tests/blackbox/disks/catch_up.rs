@@ -1,7 +1,7 @@
 //! A member that is far behind catches up in bounded memory, and with one snapshot.
 
 use std::io::Write as _;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use holdfast_tests::harness::{Cluster, PeakMemory, soak};
@@ -31,9 +31,15 @@ async fn a_member_applies_a_gibibyte_of_log_in_bounded_memory() -> Result<()> {
 
     cluster.node_mut(member).start()?;
     let memory = PeakMemory::watch(&cluster);
+    let began = Instant::now();
     wait_caught_up(&cluster, leader, member, Duration::from_secs(180)).await?;
     // Not through `println!`, which the test runner captures.
-    writeln!(std::io::stdout(), "catching up from the log: at most {} MiB on any node", memory.mib())?;
+    writeln!(
+        std::io::stdout(),
+        "caught up from the log in {:.0?}, with at most {} MiB on any node",
+        began.elapsed(),
+        memory.mib()
+    )?;
     ensure!(cluster.metric(member, INSTALLED).await? == 0.0);
     ensure!(memory.mib() < 512, "{} MiB", memory.mib());
     Ok(())

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, bail, ensure};
 use holdfast_api::client::{Client, WriteOptions};
 use holdfast_api::config::EraseRequest;
-use holdfast_tests::harness::{Binary, Cluster, FileSystem, Polled, poll, soak};
+use holdfast_tests::harness::{Binary, Cluster, FileSystem, Polled, Shell, poll, soak};
 
 use super::shapes::{Shape, Units};
 use super::volumes::{Volume, with_args};
@@ -92,7 +92,9 @@ async fn fill_and_rotate(cluster: &Cluster, keys: &KeyFile) -> Result<String> {
 #[ignore = "needs root: make test-all"]
 async fn an_erasure_stays_pending_while_its_compaction_fails() -> Result<()> {
     for volume in Volume::in_turn().filter(|volume| !volume.is_encrypted).take(soak::amount(1, 2)) {
-        volume.run(1, 256 << 20, &with_args("--disk-reserve-bytes 1048576"), erase_without_room).await?;
+        volume
+            .run(1, 256 << 20, &with_args("--disk-reserve-bytes 1048576").with_etcd(), erase_without_room)
+            .await?;
     }
     Ok(())
 }
@@ -100,6 +102,7 @@ async fn an_erasure_stays_pending_while_its_compaction_fails() -> Result<()> {
 async fn erase_without_room(cluster: &mut Cluster) -> Result<()> {
     let client = Client::new(cluster.endpoints())?;
     let secret = random_text(40);
+    cluster.wait_etcd().await?;
     put(cluster, "password", secret.clone()).await?;
     for number in 0..14 {
         Units { shape: Shape::LargeValues, cluster, node: 0 }.write(number).await?;
@@ -126,6 +129,11 @@ async fn erase_without_room(cluster: &mut Cluster) -> Result<()> {
     ensure!(cluster.metric(0, "holdfast_erase_pending").await? == 1.0);
     ensure!(!log()?.contains("removed erased values"));
     ensure!(!files_with(&dir.join("state"), &secret)?.is_empty());
+    let health = String::from_utf8(Shell::at(&cluster.endpoints())?.run(&["cluster", "health"])?.stdout)?;
+    ensure!(health.contains("still has erased values in its files"), "{health}");
+    let url = format!("http://{}/v3/maintenance/defragment", cluster.nodes()[0].etcd_address());
+    let defragmented = cluster.http().post(url).body("{}").send().await?.text().await?;
+    ensure!(defragmented.contains("still in this member's files"), "{defragmented}");
 
     std::fs::remove_dir_all(dir.join("kept"))?;
     cluster.nodes()[0].disk()?.remove_file("filler")?;

@@ -57,12 +57,26 @@ async fn a_key_file_that_every_user_can_read_gets_a_warning() -> Result<()> {
     let folder = tempfile::Builder::new().permissions(Permissions::from_mode(0o755)).tempdir_in("/tmp")?;
     let path = folder.path().join("keys");
     std::fs::write(&path, super::key(1))?;
-    let mut cluster = Cluster::start(1).await?;
+    std::fs::set_permissions(&path, Permissions::from_mode(0o640))?;
+    let mut cluster = Cluster::start(2).await?;
+    restart_with(&mut cluster, 1, vec![format!("--encryption-key-file={}", path.display())]).await?;
+    let other = Shell::at(&cluster.endpoints()[..1])?;
     for (mode, warns) in [(0o644, true), (0o640, false)] {
         std::fs::set_permissions(&path, Permissions::from_mode(mode))?;
-        restart_with(&mut cluster, 0, vec![format!("--encryption-key-file={}", path.display())]).await?;
-        let health = Shell::at(&cluster.endpoints())?.text(&["cluster", "health"])?;
-        ensure!(health.contains("--encryption-key-file that every user") == warns, "{health}");
+        poll("the warning to follow the mode", TIMEOUT, async || match other.text(&["cluster", "health"]) {
+            Ok(text) if text.contains("--encryption-key-file that every user") == warns => Polled::Ready(()),
+            other => Polled::NotYet(format!("{other:?}")),
+        })
+        .await?;
     }
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_node_with_a_key_founds_no_cluster_that_could_not_use_it() -> Result<()> {
+    let file = KeyFile::with(&[1])?;
+    let cluster = Cluster::launch(1, &file.options().with_level_max(4)).await?;
+    let message = Shell::at(&cluster.endpoints())?.refusal(4, &["cluster", "bootstrap"])?;
+    ensure!(message.contains("would store plaintext"), "{message}");
     Ok(())
 }

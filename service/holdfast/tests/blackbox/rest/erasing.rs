@@ -45,8 +45,9 @@ async fn an_erasure_ends_although_clients_keep_writing_its_key() -> Result<()> {
 }
 
 #[tokio::test]
-async fn an_erasure_does_not_end_the_watches_of_other_folders() -> Result<()> {
-    let cluster = Cluster::start(1).await?;
+async fn an_erasure_does_not_affect_the_past_reads_and_watches_of_other_folders() -> Result<()> {
+    let cluster = Cluster::start_with(1, &NodeOptions::default().with_etcd()).await?;
+    cluster.wait_etcd().await?;
     let client = Client::new(cluster.endpoints())?;
     let put = async |key, value| {
         client.put_config("default", key, value, "text/plain", &WriteOptions::default()).await
@@ -55,6 +56,13 @@ async fn an_erasure_does_not_end_the_watches_of_other_folders() -> Result<()> {
     put("db/password", "leaked").await?;
     put("db/password", "changed").await?;
     client.erase("default", &EraseRequest::key("db/password")).await?;
+
+    // These are `app/mode` and `db/password` in base64.
+    for (key, status) in [("YXBwL21vZGU=", 200), ("ZGIvcGFzc3dvcmQ=", 400)] {
+        let range = cluster.http().post(format!("http://{}/v3/kv/range", cluster.nodes()[0].etcd_address()));
+        let response = range.json(&serde_json::json!({ "key": key, "revision": first })).send().await?;
+        ensure!(response.status() == status, "{}", response.text().await?);
+    }
 
     let watch = async |prefix: &str| {
         let path = format!("/v1/namespaces/default/watch?prefix={prefix}&from_revision={first}");

@@ -28,11 +28,13 @@ const PROBLEM_PERIOD: Duration = Duration::from_secs(1);
 const USUAL_PERIOD: Duration = Duration::from_secs(5);
 /// The time that a member has to respond.
 const SETTINGS_TIMEOUT: Duration = Duration::from_secs(1);
+/// The start of the keys `warning NUMBER CAUSE`. No flag has it, so an earlier release ignores them.
+const WARNING: &str = "warning ";
 
 /// The report of one member. Its keys are texts, so that later versions can add some.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(in crate::service) struct Settings {
-    /// The values of the flags that are in effect.
+    /// The values of the flags that are in effect, and the member's [warnings](WARNING).
     flags: BTreeMap<String, String>,
     /// The APIs whose namespace it has agreed on.
     served: BTreeSet<String>,
@@ -43,6 +45,13 @@ pub(in crate::service) struct Settings {
 impl Settings {
     pub(super) fn namespace(&self, api: Api) -> Option<&str> {
         self.flags.get(api.flag()).map(String::as_str)
+    }
+
+    fn warnings(&self, node: NodeId) -> impl Iterator<Item = MemberProblem> {
+        self.flags.iter().filter_map(move |(key, detail)| {
+            let (_, cause) = key.strip_prefix(WARNING)?.split_once(' ')?;
+            Some(MemberProblem::new(api_id(node), cause.to_owned(), detail.clone()))
+        })
     }
 
     fn serves(&self, api: Api) -> bool {
@@ -67,7 +76,11 @@ impl Operation for GetSettings {
     }
 
     async fn execute(&self, member: &Service, _: &Requester) -> Result<Settings> {
-        Ok(member.own_settings())
+        let mut settings = member.own_settings();
+        for (number, (cause, detail)) in member.own_warnings().into_iter().enumerate() {
+            settings.flags.insert(format!("{WARNING}{number} {cause}"), detail);
+        }
+        Ok(settings)
     }
 }
 
@@ -141,6 +154,16 @@ impl Service {
             }
         }
         problems
+    }
+
+    /// Returns the warnings of all members.
+    pub(in crate::service) fn member_warnings(&self) -> Vec<MemberProblem> {
+        let own = self.own_warnings().into_iter();
+        let mut all = Vec::from_iter(
+            own.map(|(cause, detail)| MemberProblem::new(api_id(self.node_id), cause.to_owned(), detail)),
+        );
+        all.extend(self.apis.0.borrow().members.iter().flat_map(|(node, other)| other.warnings(*node)));
+        all
     }
 
     /// Compares the settings periodically, and logs each problem when it begins. Runs for the life of the node.

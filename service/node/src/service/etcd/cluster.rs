@@ -174,12 +174,15 @@ impl Service {
             self.apply_committed(caller).await?;
             self.free_compacted(namespace, true).await?;
             self.apply_committed(caller).await?;
-            // It goes on if the client gives up. A node without the space for it reclaims by itself.
+            // It goes on if the client gives up.
             let raft = self.raft.clone();
-            if let Ok(Err(error)) = tokio::spawn(async move { raft.scrub().await }).await {
+            let scrubbed = tokio::spawn(async move { raft.scrub().await }).await;
+            scrubbed.map_err(|_| ServiceError::shutting_down())?.map_err(|error| {
                 tracing::warn!(%error, "the files were not rewritten for a defragmentation");
-            }
-            Ok(())
+                ServiceError::Overloaded(format!(
+                    "compacted values are still in this member's files: {error}"
+                ))
+            })
         };
         audited.finish_with(Box::pin(done).await, |()| None)
     }

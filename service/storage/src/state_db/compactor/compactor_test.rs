@@ -1,3 +1,5 @@
+//! Tests of the compactor and its survey, on real databases.
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;

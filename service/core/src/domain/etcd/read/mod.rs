@@ -218,7 +218,9 @@ impl<T: Tables> View<'_, T> {
             let outcome = match applied {
                 Some(outcome) => outcome,
                 None => &EtcdOutcome {
-                    branches: self.plan_etcd(namespace, txn, meta, &mut budget)?.branches,
+                    branches: self
+                        .plan_etcd(namespace, txn, meta, &mut budget, crate::domain::KeySpan::common_prefix)?
+                        .branches,
                     before: meta.revision,
                     revision: meta.revision,
                     deleted: Vec::new(),

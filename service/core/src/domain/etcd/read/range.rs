@@ -35,7 +35,7 @@ type ChangedKeys = BTreeMap<Vec<u8>, ConfigKey>;
 
 impl<T: Tables> ResultReader<'_, T> {
     pub(super) fn range(&mut self, range: &EtcdRange, at: &Moment) -> Result<RangeResult, PlanError> {
-        self.view.check_complete(self.namespace, at.before)??;
+        self.view.check_complete_under(self.namespace, range.span.common_prefix(), at.before)??;
         let is_recent = self.meta.revision.as_u64().saturating_sub(at.before.as_u64()) <= FIRST_STEPS;
         let mut changes = if is_recent { FIRST_CHANGES } else { 0 };
         let mut steps = FIRST_STEPS;
