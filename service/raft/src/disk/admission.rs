@@ -30,6 +30,9 @@ const TAKEOVER_BYTES_MAX: usize = 64 << 10;
 const LEFT_BY_RECORDS_BYTES: u64 = 16 << 20;
 /// The time that a command waits for earlier ones to land, and for space to be reclaimed.
 const ADMISSION_TIMEOUT: Duration = Duration::from_secs(3);
+/// The disk is measured again after entries of this size. Another program may have taken space since the last measurement, and
+/// a fast disk fills between two periodic ones.
+const UNMEASURED_BYTES_MAX: usize = 4 << 20;
 pub(super) const RECHECK_PERIOD: Duration = Duration::from_millis(10);
 
 /// What a command does to the stored data.
@@ -70,11 +73,13 @@ pub(super) struct Ledger {
     pub(super) measured: u64,
     /// The limits that a quorum of the voters can follow.
     pub(super) quorum: Limits,
+    /// The size of the entries since the last ones that caused a measurement.
+    arrived: usize,
 }
 
 impl Default for Ledger {
     fn default() -> Self {
-        Self { admitted: 0, settled: 0, measured: 0, quorum: Limits::NONE }
+        Self { admitted: 0, settled: 0, measured: 0, quorum: Limits::NONE, arrived: 0 }
     }
 }
 
@@ -123,6 +128,16 @@ impl Handle {
         self.room(&self.inner.disks.ledger.lock()).deletes
     }
 
+    /// Counts entries on their way to this node's log.
+    fn note_arrival(&self, entry_bytes: usize) {
+        let mut ledger = self.inner.disks.ledger.lock();
+        ledger.arrived += entry_bytes;
+        if UNMEASURED_BYTES_MAX <= ledger.arrived {
+            ledger.arrived = 0;
+            self.inner.disks.measure.notify_one();
+        }
+    }
+
     fn charge_if(&self, bytes: u64, fits: impl FnOnce(&Ledger) -> bool) -> Option<SpaceCharge> {
         let mut ledger = self.inner.disks.ledger.lock();
         fits(&ledger).then(|| {
@@ -137,6 +152,7 @@ impl Handle {
         command: &Command,
         entry_bytes: usize,
     ) -> Result<SpaceCharge, ProposeError> {
+        self.note_arrival(entry_bytes);
         let bytes = growth(command, entry_bytes);
         let ends_sessions = self.inner.data.space().is_tight && !command.ended_sessions().is_empty();
         let most =
@@ -224,6 +240,7 @@ impl Handle {
 
     /// On a follower, returns how many of the leader's entries it has space for. It waits a moment before it returns 0.
     pub(crate) async fn admit_entries(&self, entries: &[Entry]) -> usize {
+        self.note_arrival(entries.iter().filter_map(payload).map(bytes::Bytes::len).sum());
         if !self.inner.data.space().is_tight {
             return entries.len();
         }

@@ -4,7 +4,7 @@ use std::io::Write as _;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
-use holdfast_tests::harness::{Cluster, PeakMemory, soak};
+use holdfast_tests::harness::{Cluster, PeakMemory, Polled, poll, soak};
 
 use super::shapes::{Shape, Units};
 use super::volumes::with_args;
@@ -55,7 +55,13 @@ async fn a_snapshot_exceeds_its_rate_before_the_log_for_its_member_is_gone() -> 
     cluster.node_mut(member).kill()?;
     // At its rate, this snapshot takes longer than the test waits.
     for number in 0..90 {
-        Units { shape: Shape::LargeValues, cluster: &cluster, node: leader }.write(number).await?;
+        // A fast writer fills so small a log between two purges, and then has to repeat its write.
+        let units = Units { shape: Shape::LargeValues, cluster: &cluster, node: leader };
+        let write = async || match units.write(number).await {
+            Err(error) if error.to_string().starts_with("429") => Polled::NotYet(error.to_string()),
+            result => Polled::Ready(result),
+        };
+        poll("space in the log", Duration::from_secs(60), write).await??;
     }
 
     cluster.node_mut(member).start()?;
