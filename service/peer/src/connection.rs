@@ -12,6 +12,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::frame::{Frame, FrameError, FrameReader, FrameType, FrameWriter, FramedStream};
+use crate::limits::arrival_time;
 use crate::metrics::PeerMetrics;
 use crate::rpc_channel::{CallError, NoResponse, NotSent, QueuedRequest};
 
@@ -49,6 +50,7 @@ struct InFlight {
 struct InFlightCall {
     reply: oneshot::Sender<Result<Bytes, CallError>>,
     since: Instant,
+    bytes: usize,
 }
 
 /// Runs the connection until it breaks, `options.stop` fires or all handles to the channel are
@@ -114,20 +116,25 @@ async fn write<W: AsyncWrite + Unpin>(
         let id = next_id;
         next_id += 1;
         let Some(claimed) = request.claim() else { continue };
-        register_call(in_flight, id, claimed.reply);
+        register_call(in_flight, id, claimed.payload.len(), claimed.reply);
         if let Err(error) = writer.write(FrameType::Request, id, &[claimed.kind], &claimed.payload).await {
             return Some(error);
         }
     }
 }
 
-fn register_call(in_flight: &Mutex<InFlight>, id: u64, reply: oneshot::Sender<Result<Bytes, CallError>>) {
+fn register_call(
+    in_flight: &Mutex<InFlight>,
+    id: u64,
+    bytes: usize,
+    reply: oneshot::Sender<Result<Bytes, CallError>>,
+) {
     let mut in_flight = lock(in_flight);
     let since = Instant::now();
     if in_flight.waiting.len() >= PRUNE_THRESHOLD {
         in_flight.waiting.retain(|_, call| !call.reply.is_closed());
     }
-    in_flight.waiting.insert(id, InFlightCall { reply, since });
+    in_flight.waiting.insert(id, InFlightCall { reply, since, bytes });
     in_flight.silent_since.get_or_insert(since);
 }
 
@@ -166,15 +173,20 @@ fn take_waiting(in_flight: &Mutex<InFlight>, id: u64) -> Option<InFlightCall> {
     call
 }
 
-/// Returns once the peer has been silent for `silence_max` with a call in flight.
+/// Returns once the peer has been silent for `silence_max` with a call in flight, which has had the time to arrive.
 async fn watchdog(in_flight: &Mutex<InFlight>, silence_max: Duration) -> FrameError {
     loop {
         let now = Instant::now();
-        let due = lock(in_flight).silent_since.map_or(now, |since| since) + silence_max;
-        if due <= now {
-            return FrameError::Silent { after: silence_max };
+        let (since, after) = {
+            let in_flight = lock(in_flight);
+            let largest = in_flight.waiting.values().map(|call| call.bytes).max().unwrap_or(0);
+            (in_flight.silent_since.unwrap_or(now), silence_max + arrival_time(largest))
+        };
+        if since + after <= now {
+            return FrameError::Silent { after };
         }
-        tokio::time::sleep_until(due).await;
+        // The large call may get its response meanwhile.
+        tokio::time::sleep_until((since + after).min(now + silence_max)).await;
     }
 }
 

@@ -54,6 +54,7 @@ mod wire_test;
 pub(crate) use frame::FrameError;
 pub use frame::PROTOCOL_VERSION;
 pub use handshake::{CallChannel, Channel, HandshakeRejection, Hello, RejectionReason, SOFTWARE};
+pub use limits::arrival_time;
 #[cfg(test)]
 pub(crate) use limits::{CALL_BYTES_MAX, CALLS_IN_FLIGHT_MAX};
 #[cfg(test)]

@@ -89,6 +89,16 @@ pub(super) const CONTROL_SILENCE_MAX: Duration = Duration::from_secs(1);
 /// Like [`CONTROL_SILENCE_MAX`] for appends, which may wait for a slow disk.
 pub(super) const APPEND_SILENCE_MAX: Duration = Duration::from_secs(5);
 
+/// The bytes that a slow link still carries in a second.
+const SLOW_LINK_BYTES: usize = 128 << 10;
+
+/// Returns the time that a request of this size may need to arrive, beyond that of a small one. Giving up earlier would only send
+/// it again. It can be generous, because a dead link accepts no data, which ends its connection whatever the size.
+#[must_use]
+pub const fn arrival_time(bytes: usize) -> Duration {
+    Duration::from_secs((bytes / SLOW_LINK_BYTES) as u64)
+}
+
 /// Initial backoff after a failed dial. It doubles up to [`BACKOFF_MAX`], and jitter shortens it by
 /// up to half so that nodes do not dial in lockstep.
 pub(super) const BACKOFF_MIN: Duration = Duration::from_millis(50);

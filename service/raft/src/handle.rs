@@ -50,7 +50,7 @@ const IN_FLIGHT_RESERVE: usize = 32_768;
 /// [`IN_FLIGHT_MAX`] smaller ones cannot.
 const RECHECKED_BYTES_MIN: usize = 1 << 10;
 /// The time after which the outcome of a proposal is reported as unknown.
-const PROPOSE_TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const PROPOSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a read waits for the round that confirms the leader.
 pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a read waits for the revision that it asks for.

@@ -45,7 +45,7 @@ use tokio::sync::watch;
 
 pub(crate) use self::members::KIND_HEALTH;
 use self::members::{MemberReports, ProcessClock, condition};
-use self::progress::{LogPositions, Progress, Wait};
+use self::progress::{LogPositions, Progress, Wait, transfer_time};
 use self::verdict::{Condition, FAST_SYNC_MAX, Impairment, Verdict, judge};
 use crate::replication::network::VOTE_TIMEOUT;
 use crate::types::Vote;
@@ -79,6 +79,8 @@ pub struct HealthProblem {
 /// The results of the checks.
 #[derive(Debug, Default)]
 pub(super) struct Health {
+    /// Until when a large request of this node may hold up its calls to the leader.
+    uploading_until: Mutex<Option<tokio::time::Instant>>,
     /// The highest commit index that a leader has sent.
     leader_commit: AtomicU64,
     /// Whether this node has waited for its own disk or state machine for half of the stall timeout.
@@ -294,6 +296,11 @@ impl Handle {
             applied: self.applied().index,
             leader_commit: (hears_leader && is_member).then(|| health.leader_commit()),
             leads_quorum: leads && is_recent(status.quorum_ack_ms().map(Duration::from_millis)),
+            transfer_time: if leads {
+                transfer_time(self.inner.log.db().sizes().largest_after(status.committed_index))
+            } else {
+                Duration::ZERO
+            },
             awaits_snapshot: self.incoming_snapshot().is_some(),
             // A large entry is refused earlier.
             is_full: is_full || !self.disk_report().has_space,
@@ -333,6 +340,15 @@ impl Handle {
         self.log_problems(&mut checks.logged, status);
     }
 
+    /// Notes a request that this node sends to the leader. The responses to later calls follow it, and
+    /// other members may share its link.
+    pub(crate) fn note_upload(&self, bytes: usize) {
+        if !transfer_time(bytes as u64).is_zero() {
+            let until = tokio::time::Instant::now() + crate::handle::PROPOSE_TIMEOUT;
+            *self.inner.health.uploading_until.lock() = Some(until);
+        }
+    }
+
     /// Returns the time for which the leader has sent heartbeats, but responded to no call.
     fn time_without_response(&self, checks: &mut Checks, status: &Status, hears_leader: bool) -> Duration {
         let mut members = self.inner.health.members.lock();
@@ -341,8 +357,9 @@ impl Handle {
             members.forget_stall(status.leader);
         }
         let leader = status.leader.filter(|_| hears_leader).and_then(|leader| members.get(leader));
+        let is_uploading = Some(tokio::time::Instant::now()) < *self.inner.health.uploading_until.lock();
         checks.leader_unreachable.count(
-            leader.is_some_and(|leader| leader.is_response_due),
+            leader.is_some_and(|leader| leader.is_response_due) && !is_uploading,
             (status.term, leader.map_or(0, |leader| leader.responses)),
         )
     }

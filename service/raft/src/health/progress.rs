@@ -11,6 +11,13 @@ use crate::health::{CHECK_PERIOD, HealthProblem};
 /// The stall timeouts for which one batch may be applied before the node stops serving. Unlike the other stages, apply can
 /// be slow only for lack of CPU time.
 const APPLY_TIMEOUTS: u32 = 4;
+/// The size that the stall timeout is meant for. Each further such size adds a second to it.
+const USUAL_ENTRY_BYTES: u64 = 1 << 20;
+
+/// Returns the time that an entry of this size may need beyond that of a usual one.
+pub(super) const fn transfer_time(bytes: u64) -> Duration {
+    Duration::from_secs(bytes.saturating_sub(1) / USUAL_ENTRY_BYTES)
+}
 
 /// The time for which something has waited at one position.
 #[derive(Debug, Default)]
@@ -47,6 +54,8 @@ pub(super) struct LogPositions {
     pub(super) leader_commit: Option<u64>,
     /// Whether this node leads, and a quorum acknowledges its heartbeats.
     pub(super) leads_quorum: bool,
+    /// The further time that its largest uncommitted entry may need to reach a quorum.
+    pub(super) transfer_time: Duration,
     /// Whether it receives or installs a snapshot.
     pub(super) awaits_snapshot: bool,
     /// Whether it rejects entries for lack of space.
@@ -92,6 +101,7 @@ pub(super) struct Progress {
     sync: Wait<u64>,
     usual_sync: Duration,
     commit: Wait<Option<u64>>,
+    transfer_time: Duration,
     replication: Wait<(Option<u64>, Option<u64>)>,
     apply: Wait<Option<u64>>,
     is_full: bool,
@@ -104,6 +114,7 @@ impl Progress {
         let known = log.committed.max(log.applied);
         self.replication.count(known < log.leader_commit, (known, log.last));
         self.apply.count(log.applied < log.committed.min(log.flushed) && !log.awaits_snapshot, log.applied);
+        self.transfer_time = log.transfer_time;
         self.is_full = log.is_full;
         self.usual_sync = log.usual_sync;
     }
@@ -123,7 +134,7 @@ impl Progress {
         let stages = [
             // Otherwise a node whose every sync is a stall would be ready for most of the time, and end all watches at each.
             (Stall::Sync, self.sync.time.max(self.usual_sync)),
-            (Stall::Commit, self.commit.time),
+            (Stall::Commit, self.commit.time.saturating_sub(self.transfer_time)),
             (if self.is_full { Stall::Space } else { Stall::Replication }, self.replication.time),
             (Stall::Apply, self.apply.time / APPLY_TIMEOUTS),
         ];

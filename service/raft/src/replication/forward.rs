@@ -50,6 +50,7 @@ impl Handle {
         let peer = self.inner.pool.latest(to).unwrap_or_else(|| self.inner.pool.peer(to, &member.peer));
         // The caller has just heard from the member, so an earlier failed dial says nothing. It paces its own retries.
         peer.reset_backoff();
+        self.note_upload(payload.len());
         match peer.call(CallChannel::Append, KIND_FORWARD, payload, timeout).await {
             Ok(response) if response.first() == Some(&ACCEPTED) => Ok(response.slice(1..)),
             Ok(_) => Err(ForwardError::Unsupported),

@@ -171,11 +171,11 @@ impl RaftNetworkV2<TypeConfig> for RaftConnection {
     ) -> Result<AppendResult, RPCError<TypeConfig>> {
         // Each message renews the lease at its receiver. This fails only during shutdown.
         drop(self.is_quiet.wait_for(|is_quiet| !is_quiet).await);
+        let frame = join(&codec::encode_append(&request));
         let timeout = match self.appends {
-            CallChannel::Append => APPEND_TIMEOUT,
+            CallChannel::Append => APPEND_TIMEOUT + holdfast_peer::arrival_time(frame.len()),
             CallChannel::Control => HEARTBEAT_TIMEOUT.max(option.hard_ttl()),
         };
-        let frame = join(&codec::encode_append(&request));
         let call = self.call(self.appends, KIND_APPEND, frame, timeout, RPCTypes::AppendEntries);
         let response: AppendEntriesResponse =
             self.catch_up_tracker.unless_interrupted(&request, call).await?;

@@ -19,6 +19,12 @@ impl EntrySizes {
         self.total(self.totals.len()) - self.total(self.count_up_to(index))
     }
 
+    /// The size of the largest entry after `index`.
+    pub fn largest_after(&self, index: Option<u64>) -> u64 {
+        let counts = self.count_up_to(index)..self.totals.len();
+        counts.map(|count| self.total(count + 1) - self.total(count)).max().unwrap_or(0)
+    }
+
     /// The lowest index to purge up to so that the entries left up to `last` have at most `bytes`; `None` if they do already.
     pub fn purge_point(&self, last: u64, bytes: u64) -> Option<u64> {
         let excess = self.total(self.count_up_to(Some(last))).saturating_sub(bytes);
