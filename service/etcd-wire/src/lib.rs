@@ -1,4 +1,4 @@
-//! The messages of the etcd v3 API, with the names and field numbers of etcd 3.5.
+//! The messages of the etcd v3 API, with the names and field numbers of etcd 3.7.
 //!
 //! A `oneof` is a set of optional fields, which has the same encoding. Unused fields are left out. Messages with the same
 //! fields share one type.
@@ -99,6 +99,9 @@ messages! {
         kvs: Vec<KeyValue> = [message, repeated, tag = 2],
         more: bool = [bool, tag = 3],
         count: i64 = [int64, tag = 4],
+    }
+    RangeStreamResponse {
+        range_response: Option<RangeResponse> = [message, optional, tag = 1],
     }
     PutRequest {
         key: Bytes = [bytes = "bytes", tag = 1],
@@ -296,6 +299,9 @@ messages! {
         errors: Vec<String> = [string, repeated, tag = 8],
         db_size_in_use: i64 = [int64, tag = 9] as "dbSizeInUse",
         is_learner: bool = [bool, tag = 10] as "isLearner",
+        storage_version: String = [string, tag = 11] as "storageVersion",
+        db_size_quota: i64 = [int64, tag = 12] as "dbSizeQuota",
+        downgrade_info: Option<Empty> = [message, optional, tag = 13] as "downgradeInfo",
     }
     AlarmRequest {
         action: i32 = [int32, tag = 1] in ALARM_ACTIONS,
@@ -312,10 +318,12 @@ messages! {
         header: Option<ResponseHeader> = [message, optional, tag = 1],
         hash: u32 = [uint32, tag = 2],
         compact_revision: i64 = [int64, tag = 3],
+        hash_revision: i64 = [int64, tag = 4],
     }
     SnapshotResponse {
         remaining_bytes: u64 = [uint64, tag = 2],
         blob: Bytes = [bytes = "bytes", tag = 3],
+        version: String = [string, tag = 4],
     }
     HealthCheckRequest {
         service: String = [string, tag = 1],

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use futures_util::stream::{self, Stream, StreamExt as _};
 use holdfast_core::Revision;
 use holdfast_core::access::Actor;
-use holdfast_etcd_wire::{AuthenticateRequest, ResponseHeader};
+use holdfast_etcd_wire::{AuthStatusResponse, AuthenticateRequest, ResponseHeader};
 use holdfast_node::auth::{Authenticated, Credentials};
 use holdfast_node::metrics::RequestLabels;
 use holdfast_node::service::{
@@ -24,13 +24,13 @@ use crate::encode::Encode;
 use crate::error::{Code, Result, Status};
 use crate::format::{Format, Reply, Response};
 use crate::limits::WINDOW_BYTES;
-use crate::method::{self, AUTHENTICATE, Handler, Method, TXN};
+use crate::method::{self, AUTH_STATUS, AUTHENTICATE, Handler, Method, TXN};
 use crate::request::{RequestBody, Requests};
 use crate::send::{StreamWindow, Unsent, guarded};
 use crate::{EtcdApi, cost, probes};
 
 /// The memory of an open call besides its request and its response.
-pub(crate) const CALL_BYTES: usize = 4 << 10;
+pub(crate) const CALL_BYTES: usize = 8 << 10;
 
 /// An admitted call.
 pub(crate) struct Call {
@@ -55,7 +55,7 @@ impl Call {
 
     /// Returns the header of a response that reflects no particular revision.
     pub(crate) fn current_header(&self) -> Option<ResponseHeader> {
-        self.header(self.service().etcd_revision())
+        self.header(self.service().revision())
     }
 
     /// Resolves when a stream or a wait must end.
@@ -230,7 +230,14 @@ async fn execute(
         ));
     }
     let authenticating = authenticate(api, &connection, method.path == AUTHENTICATE, format, request);
-    let (authenticated, account, body) = connection.authenticate(service, authenticating).await?;
+    let (authenticated, account, body) = match connection.authenticate(service, authenticating).await {
+        // A client asks this to learn whether it needs a credential.
+        Err(error) if method.path == AUTH_STATUS && error == Status::NO_CREDENTIAL => {
+            let status = AuthStatusResponse { header: Some(api.header(Revision::ZERO)), enabled: true };
+            return Ok(Reply::One(format.encode(&status, false)));
+        }
+        authenticated => authenticated?,
+    };
     if method.is_for_locks {
         connection.client.activity().protect();
     }

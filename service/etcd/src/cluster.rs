@@ -17,14 +17,13 @@ use holdfast_node::service::{EtcdMember, EtcdStatus, Revised, ServiceError};
 use crate::call::Call;
 use crate::error::{Code, Result, Status};
 use crate::format::Reply;
-use crate::{ETCD_VERSION, kv, signed};
+use crate::{CLUSTER_VERSION, ETCD_VERSION, kv, signed};
 
 const NOSPACE: u8 = 1;
 const CORRUPT: u8 = 2;
 
 async fn read_status(call: &Call) -> Result<Revised<EtcdStatus>> {
-    let status = call.service().etcd_status(&call.caller, &call.api.namespace).await?;
-    Ok(Revised { revision: status.revision.max(call.service().etcd_revision()), ..status })
+    Ok(call.service().etcd_status(&call.caller, &call.api.namespace).await?)
 }
 
 pub(crate) async fn member_list(call: &Call, _: Empty) -> Result<MemberListResponse> {
@@ -56,16 +55,21 @@ pub(crate) async fn status(call: &Call, _: Empty) -> Result<StatusResponse> {
     let alarms = alarms(call, &status)
         .map(|(member, alarm)| format!("memberID:{member} alarm:{} ", ALARMS[usize::from(alarm)]));
     let no_leader = status.leader.is_none().then(|| Status::NO_LEADER.message.into_owned());
+    // etcdctl divides by it.
+    let db_size = signed(status.state_bytes.max(1));
     Ok(StatusResponse {
         header: call.header(revision),
         version: ETCD_VERSION.to_owned(),
-        db_size: signed(status.state_bytes),
+        db_size,
         leader: status.leader.map_or(0, NodeId::as_u64),
         raft_index: status.committed_index,
         raft_term: call.service().term(),
         raft_applied_index: status.applied_index,
         errors: no_leader.into_iter().chain(alarms).collect(),
-        db_size_in_use: signed(status.state_bytes),
+        db_size_in_use: db_size,
+        db_size_quota: db_size.saturating_add(signed(status.free_bytes)),
+        storage_version: CLUSTER_VERSION.to_owned(),
+        downgrade_info: Some(Empty {}),
         is_learner: status.members.iter().any(|member| member.id == own && !member.is_voter),
     })
 }
@@ -102,7 +106,9 @@ pub(crate) fn snapshot(call: Arc<Call>, _: Bytes) -> BoxFuture<'static, Result<R
         Ok(call.stream_until(
             interrupted,
             snapshot.parts.map(|part| match part {
-                Ok((blob, remaining_bytes)) => Ok(vec![SnapshotResponse { remaining_bytes, blob }]),
+                Ok((blob, remaining_bytes)) => {
+                    Ok(vec![SnapshotResponse { remaining_bytes, blob, version: CLUSTER_VERSION.to_owned() }])
+                }
                 Err(error) => {
                     Err(Status::new(Code::Internal, format_args!("the snapshot is incomplete: {error}")))
                 }
@@ -148,7 +154,8 @@ pub(crate) async fn hash(call: &Call, RevisionRequest { revision }: RevisionRequ
     let Revised { value: hash, revision } =
         call.service().etcd_hash(&call.caller, call.api.namespace.clone(), at, add).await?;
     let compact_revision = floor.map_or(-1, |floor| signed(floor.as_u64()));
-    Ok(HashResponse { header: call.header(revision), hash, compact_revision })
+    let hash_revision = signed(at.unwrap_or(revision).as_u64());
+    Ok(HashResponse { header: call.header(revision), hash, compact_revision, hash_revision })
 }
 
 pub(crate) async fn move_leader(call: &Call, request: MoveLeaderRequest) -> Result<HeaderResponse> {

@@ -7,7 +7,7 @@ use holdfast_etcd_wire::{
     AlarmResponse, AuthStatusResponse, AuthenticateResponse, CampaignResponse, DeleteRangeResponse, Empty,
     HashResponse, HeaderResponse, LeaderResponse, LeaseLeasesResponse, LeaseResponse,
     LeaseTimeToLiveResponse, LockResponse, MemberListResponse, Message, PutResponse, RangeResponse,
-    ResponseOp, SnapshotResponse, StatusResponse, TxnResponse, WatchResponse,
+    RangeStreamResponse, ResponseOp, SnapshotResponse, StatusResponse, TxnResponse, WatchResponse,
 };
 
 use crate::format::{Format, frame_head};
@@ -181,6 +181,13 @@ responses! {
     SnapshotResponse, StatusResponse
 }
 
+impl Encode for RangeStreamResponse {
+    fn into_pieces(self, format: Format) -> Pieces {
+        let page = Vec::from_iter(self.range_response);
+        Pieces::whole(format, &Empty {}).with_nested((1, "range_response"), ["", ""], page)
+    }
+}
+
 impl Encode for TxnResponse {
     fn into_pieces(mut self, format: Format) -> Pieces {
         let responses = std::mem::take(&mut self.responses);
@@ -246,6 +253,7 @@ mod tests {
                 txn = TxnResponse { header: header.clone(), succeeded: true, responses };
             }
             assert_round_trip(&txn);
+            assert_round_trip(&RangeStreamResponse { range_response: Some(range) });
             let events =
                 kvs.iter().map(|kv| Event { kind: 1, kv: None, prev_kv: Some(kv.clone()) }).collect();
             assert_round_trip(&WatchResponse { watch_id: 3, events, ..WatchResponse::default() });

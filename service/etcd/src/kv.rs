@@ -14,6 +14,7 @@ use holdfast_etcd_wire::{
     TxnResponse,
 };
 use holdfast_node::service::{ReadMode, Revised};
+use holdfast_runtime::seeded_bugs::{self, SeededBug};
 
 use crate::call::Call;
 use crate::error::{Code, Result, Status};
@@ -157,14 +158,14 @@ fn parse_put(
     })
 }
 
-fn parse_range(range: RangeRequest) -> Result<EtcdRange> {
+pub(crate) fn parse_range(range: RangeRequest) -> Result<EtcdRange> {
     let span = parse_span(range.key, range.range_end)?;
     let targets =
         [SortTarget::Key, SortTarget::Version, SortTarget::Create, SortTarget::Mod, SortTarget::Value];
     let sort_by = usize::try_from(range.sort_target).ok().and_then(|target| targets.get(target));
     Ok(EtcdRange {
         span,
-        at: revision_of(range.revision),
+        at: revision_of(range.revision).filter(|_| !seeded_bugs::active(SeededBug::EtcdRangeIgnoresRevision)),
         limit: u64::try_from(range.limit).unwrap_or(0),
         sort_by: *sort_by.filter(|_| (0..=2).contains(&range.sort_order)).ok_or(Status::INVALID_SORT)?,
         descending: range.sort_order == 2,

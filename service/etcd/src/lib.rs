@@ -11,6 +11,7 @@ mod election;
 mod encode;
 mod error;
 mod format;
+mod gzip;
 mod http2;
 mod kv;
 mod lease;
@@ -18,6 +19,7 @@ mod limits;
 mod method;
 mod metrics;
 mod probes;
+mod range_stream;
 mod request;
 mod send;
 mod server;
@@ -34,7 +36,9 @@ use holdfast_node::service::Service;
 use sha2::{Digest as _, Sha256};
 
 /// The version of etcd whose behavior this API has. Clients decide by it which features to use.
-const ETCD_VERSION: &str = "3.5.30";
+const ETCD_VERSION: &str = "3.7.4";
+/// The same without the patch, as etcd reports it for a cluster and for its storage.
+const CLUSTER_VERSION: &str = "3.7.0";
 
 /// The etcd API of one node.
 pub struct EtcdApi {

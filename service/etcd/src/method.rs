@@ -10,7 +10,7 @@ use crate::call::Call;
 use crate::error::{Code, Result, Status};
 use crate::format::{Format, Reply};
 use crate::request::RequestStream;
-use crate::{cluster, election, kv, lease, watch};
+use crate::{cluster, election, kv, lease, range_stream, watch};
 
 /// A method of the API.
 pub(crate) struct Method {
@@ -63,12 +63,14 @@ const fn for_locks(
 }
 
 pub(crate) const TXN: &str = "/etcdserverpb.KV/Txn";
+pub(crate) const AUTH_STATUS: &str = "/etcdserverpb.Auth/AuthStatus";
 pub(crate) const AUTHENTICATE: &str = "/etcdserverpb.Auth/Authenticate";
 
 /// Streams are exempt from admission: a watcher counts as a watch, and a keepalive must not be rejected.
 #[rustfmt::skip]
-pub(crate) static METHODS: [Method; 28] = [
+pub(crate) static METHODS: [Method; 29] = [
     method("/etcdserverpb.KV/Range", "kv/range", Normal, unary!(kv::range)),
+    method("/etcdserverpb.KV/RangeStream", "kv/rangestream", Normal, Handler::One(range_stream::range_stream)),
     method("/etcdserverpb.KV/Put", "kv/put", Normal, unary!(kv::put)),
     method("/etcdserverpb.KV/DeleteRange", "kv/deleterange", Normal, unary!(kv::delete_range)),
     method(TXN, "kv/txn", Normal, unary!(kv::txn)),
@@ -95,11 +97,11 @@ pub(crate) static METHODS: [Method; 28] = [
     method("/etcdserverpb.Maintenance/HashKV", "maintenance/hashkv", Normal, unary!(cluster::hash)),
     method("/etcdserverpb.Maintenance/MoveLeader", "maintenance/transfer-leadership", Admin, unary!(cluster::move_leader)),
     method(AUTHENTICATE, "auth/authenticate", Normal, unary!(cluster::authenticate)),
-    method("/etcdserverpb.Auth/AuthStatus", "auth/status", Normal, unary!(cluster::auth_status)),
+    method(AUTH_STATUS, "auth/status", Normal, unary!(cluster::auth_status)),
 ];
 
 /// The methods that Holdfast does not have, by the start of their paths in both formats, and what to use instead.
-const ALTERNATIVES: [(&str, &str, &str); 4] = [
+const ALTERNATIVES: [(&str, &str, &str); 3] = [
     (
         "/etcdserverpb.Maintenance/Downgrade",
         "maintenance/downgrade",
@@ -107,7 +109,6 @@ const ALTERNATIVES: [(&str, &str, &str); 4] = [
     ),
     ("/etcdserverpb.Cluster/", "cluster/", "`holdfast cluster` to change the members"),
     ("/etcdserverpb.Auth/", "auth/", "`holdfast access` to manage tokens, roles and bindings"),
-    ("/etcdserverpb.KV/RangeStream", "kv/rangestream", "Range with a limit"),
 ];
 
 /// Returns the path of a gateway request without its version.

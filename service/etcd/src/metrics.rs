@@ -27,7 +27,7 @@ fn labels(method: &Method) -> Labels<3> {
     let (service, name) = method.path[1..].split_once('/').unwrap_or_default();
     let kind = match method.handler {
         Handler::Many(_) => "bidi_stream",
-        Handler::One(_) if matches!(name, "Observe" | "Snapshot") => "server_stream",
+        Handler::One(_) if matches!(name, "Observe" | "RangeStream" | "Snapshot") => "server_stream",
         Handler::One(_) => "unary",
     };
     [("grpc_method", name), ("grpc_service", service), ("grpc_type", kind)]

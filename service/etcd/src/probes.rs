@@ -7,11 +7,11 @@ use holdfast_runtime::serving::{Serving, Work};
 use http::Uri;
 use serde_json::json;
 
-use crate::ETCD_VERSION;
 use crate::connection::Connection;
 use crate::error::{Code, Result, Status};
 use crate::format::{Format, Reply, Response, json_value, text};
 use crate::request::{RequestBody, Requests};
+use crate::{CLUSTER_VERSION, ETCD_VERSION};
 
 const SERVING: i32 = 1;
 const NOT_SERVING: i32 = 2;
@@ -36,7 +36,8 @@ pub(crate) fn http(service: &Service, uri: &Uri) -> Option<Response> {
     };
     let mut checks = match (probe, only) {
         ("version", "") => {
-            return Some(json_value(200, &json!({"etcdserver": ETCD_VERSION, "etcdcluster": "3.5.0"})));
+            let versions = json!({"etcdserver": ETCD_VERSION, "etcdcluster": CLUSTER_VERSION, "storage": CLUSTER_VERSION});
+            return Some(json_value(200, &versions));
         }
         ("health", "") => {
             let mut alarms = ["NOSPACE", "CORRUPT"].into_iter().zip(service.etcd_alarms());

@@ -11,6 +11,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::error::{Code, Result, Status};
 use crate::format::{FRAME_HEAD_BYTES, Format, malformed};
+use crate::gzip;
 use crate::limits::{BODY_TIMEOUT, MESSAGE_EXTRA_BYTES, STREAMED_BYTES_MAX, WINDOW_BYTES};
 
 /// The bytes of a request that the charge for the call itself covers.
@@ -147,7 +148,7 @@ impl Requests {
     /// Returns the size of the only message. One of unknown size that is not small counts as the largest.
     pub(crate) async fn size(&mut self) -> Result<usize> {
         if self.format == Format::Grpc {
-            return within_timeout(self.frame_size()).await;
+            return within_timeout(self.content_size()).await;
         }
         if let RequestBody::Http1(body) = &self.body
             && let Some(declared) = body.size_hint().exact()
@@ -169,13 +170,28 @@ impl Requests {
     async fn frame_size(&mut self) -> Result<usize> {
         while self.buffer.len() < FRAME_HEAD_BYTES && self.fill().await? {}
         match self.buffer.first_chunk::<FRAME_HEAD_BYTES>() {
-            Some(&[0, a, b, c, d]) => self.within_limit(u32::from_be_bytes([a, b, c, d]) as usize),
-            Some(_) => Err(Status::new(
-                Code::Unimplemented,
-                "compression is not supported; turn it off in the client",
-            )),
+            Some(&[_, a, b, c, d]) => self.within_limit(u32::from_be_bytes([a, b, c, d]) as usize),
             None => Ok(0),
         }
+    }
+
+    fn is_compressed(&self) -> bool {
+        self.format == Format::Grpc && self.buffer.first().is_some_and(|flag| *flag != 0)
+    }
+
+    /// Returns the size of the next gRPC message once it is decompressed.
+    async fn content_size(&mut self) -> Result<usize> {
+        let size = self.frame_size().await?;
+        if !self.is_compressed() {
+            return Ok(size);
+        }
+        if size > WINDOW_BYTES {
+            return Ok(self.bytes_max);
+        }
+        let end = FRAME_HEAD_BYTES + size;
+        while self.buffer.len() < end && self.fill().await? {}
+        let message = self.buffer.get(FRAME_HEAD_BYTES..end).ok_or_else(|| malformed("it is incomplete"))?;
+        self.within_limit(gzip::stated_size(message)?)
     }
 
     /// Returns the only message with what counts it, and discards the rest of the body.
@@ -196,8 +212,14 @@ impl Requests {
                 Format::Json => (0, None),
             };
             if let Some(end) = end {
+                let is_compressed = self.is_compressed();
                 self.buffer.advance(skipped);
                 let message = self.buffer.split_to(end - skipped);
+                if is_compressed {
+                    let size = self.within_limit(gzip::stated_size(&message)?)?;
+                    self.count(size)?;
+                    return gzip::inflate(&message, size).map(Some);
+                }
                 // A slice would keep the whole buffer.
                 return Ok(Some(if self.is_stream {
                     Bytes::copy_from_slice(&message)

@@ -119,7 +119,6 @@ impl WatchStream {
                 self.ready.push(WatchResponse { canceled: true, ..self.response(cancel.watch_id) });
             }
         } else if request.progress_request.is_some() {
-            Box::pin(self.call.service().apply_own_writes(&self.call.caller)).await?;
             self.watchers.request_progress();
         }
         Ok(())

@@ -108,7 +108,7 @@ pub enum LineError {
     OutsidePrefix(String),
     #[error("the key {0:?} occurs twice")]
     Duplicate(String),
-    #[error("the value is larger than {} bytes", limits::VALUE_BYTES_MAX)]
+    #[error("the value is larger than {} bytes", limits::BATCH_BYTES_MAX)]
     ValueTooLarge,
     #[error("the content type is longer than {} bytes", limits::CONTENT_TYPE_BYTES_MAX)]
     ContentTypeTooLong,
@@ -240,7 +240,7 @@ fn read_item(text: &str, exported: &str, prefix: &str, any_key: bool) -> Result<
     }
     item.key = key.into();
     let value_bytes = item.value.as_ref().ok_or(LineError::NoValue)?.len();
-    if value_bytes > limits::VALUE_BYTES_MAX {
+    if value_bytes > limits::BATCH_BYTES_MAX {
         return Err(LineError::ValueTooLarge);
     }
     if item.content_type.len() > limits::CONTENT_TYPE_BYTES_MAX {
@@ -333,7 +333,7 @@ mod tests {
         assert!(after(item("app//b", b"")).starts_with("line 3: "));
         assert!(after(ConfigItem { value: None, ..item("app/b", b"") }).contains("no value"));
         assert!(
-            after(item("app/b", &vec![0; limits::VALUE_BYTES_MAX + 1])).contains("larger than 1048576 bytes")
+            after(item("app/b", &vec![0; limits::BATCH_BYTES_MAX + 1])).contains("larger than 3145728 bytes")
         );
         let long = "x".repeat(257);
         let manager = ConfigItem { managed_by: Some(long.clone()), ..item("app/b", b"") };

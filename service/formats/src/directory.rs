@@ -75,7 +75,7 @@ impl DirectoryWalk<'_, '_> {
             }
             let mut value = Vec::new();
             File::open(&path)
-                .and_then(|file| file.take(limits::VALUE_BYTES_MAX as u64 + 1).read_to_end(&mut value))
+                .and_then(|file| file.take(limits::BATCH_BYTES_MAX as u64 + 1).read_to_end(&mut value))
                 .map_err(|error| failed(&error.to_string()))?;
             self.bytes += value.len() as u64;
             if self.bytes_max < self.bytes {

@@ -387,8 +387,8 @@ impl<'a> Entries<'a> {
         };
         let parse = if self.any_key { names::any_key } else { names::key };
         let key = parse(&key).map_err(invalid)?;
-        if value.len() > limits::VALUE_BYTES_MAX {
-            return Err(invalid(format!("the value is larger than {} bytes", limits::VALUE_BYTES_MAX)));
+        if value.len() > limits::BATCH_BYTES_MAX {
+            return Err(invalid(format!("the value is larger than {} bytes", limits::BATCH_BYTES_MAX)));
         }
         if let Some((first, _)) = self.items.get(&key) {
             return Err(invalid(format!("it is already set on line {first}")));

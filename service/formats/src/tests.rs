@@ -124,7 +124,7 @@ fn an_error_names_the_line_and_the_cause() {
     let chain =
         (1..99).fold("a0: &a0 x\n".to_owned(), |text, n| text + &format!("a{n}: &a{n} [*a{}]\n", n - 1));
     let deep = format!("{{\"a\":\n{}{}}}", "[".repeat(9_999), "]".repeat(9_999));
-    let large = format!("A=1\nB={}", "x".repeat(limits::VALUE_BYTES_MAX + 1));
+    let large = format!("A=1\nB={}", "x".repeat(limits::BATCH_BYTES_MAX + 1));
     for (name, text, expected) in [
         ("a.json", "{\n\"a\": 1\n\"b\": 2}", "line 3: invalid JSON: expected `,` or `}`"),
         ("a.json", "{\"a\": 1,\n\"a\": 2}", "line 2: \"a\" is already set on line 1"),
@@ -148,7 +148,7 @@ fn an_error_names_the_line_and_the_cause() {
         (".env", "A=1\nB", "line 2: expected NAME=VALUE"),
         (".env", "A=1\nB=\"x\nC=1", "line 2: the quote \" is not closed"),
         (".env", "A='x' y", "line 1: text follows the closing quote"),
-        (".env", &large, "line 2: key \"B\": the value is larger than 1048576 bytes"),
+        (".env", &large, "line 2: key \"B\": the value is larger than 3145728 bytes"),
         ("a.properties", "a=1\nb=C:\\users", "line 2: invalid \\uXXXX escape"),
         ("page.html", "<a href=\"http://x\">", "line 1: unknown format"),
         ("notes", "\nhello", "line 2: unknown format"),

@@ -38,7 +38,7 @@ use crate::leases::Leases;
 use crate::metrics::{ActivityMetrics, Metrics};
 use crate::ports::{MemberListeners, MemberPorts};
 use crate::ready::silence_max;
-use crate::service::{Apis, DenialLog, Forwarder, OwnWrites, Service};
+use crate::service::{Apis, DenialLog, Forwarder, Service};
 use crate::standby::{self, Following};
 use crate::waits::Waits;
 use crate::watch::{Feed, TreeFeed};
@@ -191,7 +191,7 @@ impl Node {
             admission: Arc::default(),
             backups: crate::service::BackupPermits::default(),
             forwarder: Forwarder::default(),
-            etcd_writes: OwnWrites::default(),
+            has_caught_up: false.into(),
             was_etcd_ready: false.into(),
             apis: Apis::default(),
             validators: Default::default(),

@@ -51,6 +51,15 @@ impl Service {
                     .to_owned(),
             );
         }
+        if let Some(etcd) = &config.etcd
+            && self.raft.read(|view| view.keeps_compacted_versions_unasked(&etcd.namespace)) == Ok(true)
+        {
+            settings.push(format!(
+                "keeps the values that etcd clients have compacted, Secrets included, and REST can read them; choose with \
+                 `holdfast config retention -n {} --etcd-compact free`, or `keep`",
+                etcd.namespace
+            ));
+        }
         // As after a restore without the old flags.
         let follows_secured = config.standby.as_ref().is_some_and(|standby| standby.is_secure());
         let has_policy = self.policy().records(Kind::Binding).next().is_some();

@@ -40,7 +40,7 @@ pub(crate) const fn of_rejection(rejection: &Rejection) -> Option<&'static str> 
             _ => return None,
         },
         Rejection::Tree(why) => match why {
-            TreeRejection::NamespaceInUse => "tree-namespace-in-use",
+            TreeRejection::NamespaceInUse | TreeRejection::OtherTreeInUse => "tree-namespace-in-use",
             TreeRejection::NoTree => "tree-not-found",
             TreeRejection::OtherWriter => "tree-write-refused",
             TreeRejection::OtherKey => "tree-session-key",

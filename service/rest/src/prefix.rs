@@ -80,7 +80,9 @@ fn validate(namespace: NamespaceName, sent: BatchRequest, context: &Context) -> 
         Ok(())
     };
     for (at, BatchPut { key, value, content_type, managed_by }) in put.into_iter().enumerate() {
-        let value = txn::value(&format!("/put/{at}"), value, content_type, managed_by)?;
+        // An import must take every value that an etcd client can have written.
+        let value =
+            txn::value(&format!("/put/{at}"), value, limits::BATCH_BYTES_MAX, content_type, managed_by)?;
         add(format!("/put/{at}/key"), key, Some(value))?;
     }
     for (at, key) in delete.into_iter().enumerate() {

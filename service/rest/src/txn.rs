@@ -146,7 +146,8 @@ fn ops(pointer: &str, sent: Vec<TxnOp>, parse_key: KeyParser<'_>) -> Result<Vec<
 
 fn put(pointer: &str, sent: TxnPut, parse_key: KeyParser<'_>) -> Result<domain::TxnOp, ApiError> {
     let TxnPut { key, value: bytes, content_type, session, managed_by } = sent;
-    let BatchValue { value, content_type, managed_by } = value(pointer, bytes, content_type, managed_by)?;
+    let BatchValue { value, content_type, managed_by } =
+        value(pointer, bytes, limits::VALUE_BYTES_MAX, content_type, managed_by)?;
     let of = |member: &str| format!("{pointer}/{member}");
     let key = named(&of("key"), parse_key(key))?;
     let session = session.map(|session| named(&of("session"), SessionId::new(session))).transpose()?;
@@ -157,12 +158,13 @@ fn put(pointer: &str, sent: TxnPut, parse_key: KeyParser<'_>) -> Result<domain::
 pub(crate) fn value(
     pointer: &str,
     value: Vec<u8>,
+    bytes_max: usize,
     content_type: Option<String>,
     managed_by: Option<String>,
 ) -> Result<BatchValue, ApiError> {
     let of = |member: &str| format!("{pointer}/{member}");
-    if value.len() > limits::VALUE_BYTES_MAX {
-        let why = format!("the value exceeds the limit of {} bytes", limits::VALUE_BYTES_MAX);
+    if value.len() > bytes_max {
+        let why = format!("the value exceeds the limit of {bytes_max} bytes");
         return Err(Problem::new(ErrorCode::TooLarge, why).with_pointer(of("value")).into());
     }
     Ok(BatchValue {

@@ -63,8 +63,10 @@ pub enum SeededBug {
     WatchNotRechecked,
     /// A progress request of an etcd client gets its response before the events that precede it.
     EtcdProgressEarly,
-    /// A follower responds to the put of an etcd client before it has applied it, and its stale reads do not wait for it.
+    /// A follower responds to the put of an etcd client before it has applied it.
     EtcdResponseBeforeApply,
+    /// A range of an etcd client at an earlier revision returns the current keys.
+    EtcdRangeIgnoresRevision,
     /// The checks of a rollback depend on where a node's apply batch began.
     ResultDependsOnBatch,
     /// An expiry with an unknown outcome is not proposed again.

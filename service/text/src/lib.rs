@@ -26,7 +26,7 @@ pub enum TextError {
 }
 
 /// The longest line, in bytes. It fits the largest value as a JSON string in UTF-16.
-pub const LINE_BYTES_MAX: usize = 16 << 20;
+pub const LINE_BYTES_MAX: usize = 20 << 20;
 
 #[derive(Debug, Clone, Copy)]
 enum Encoding {
@@ -207,7 +207,7 @@ mod tests {
     #[test]
     fn endless_input_is_refused() {
         assert_eq!(message(io::repeat(b'\n'), 100), "file is larger than 100 bytes");
-        assert_eq!(message(io::repeat(b'x'), u64::MAX), "line 1 is longer than 16777216 bytes");
+        assert_eq!(message(io::repeat(b'x'), u64::MAX), "line 1 is longer than 20971520 bytes");
     }
 
     #[test]

@@ -184,7 +184,11 @@ impl Request {
 
     /// Returns the creation of a znode that every client may use.
     pub fn create(path: impl Into<String>, data: impl Into<Bytes>, mode: i32) -> Self {
-        let op = if mode == flags::CONTAINER { Op::CreateContainer } else { Op::Create2 };
+        let op = match mode {
+            flags::CONTAINER => Op::CreateContainer,
+            flags::TTL | flags::SEQUENTIAL_TTL => Op::CreateTtl,
+            _ => Op::Create2,
+        };
         Self { op, acl: Acl::world(Acl::ALL), mode, ..Self::set(path, data) }
     }
 

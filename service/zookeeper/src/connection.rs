@@ -18,7 +18,7 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::client::Client;
-use crate::login::LOGIN_TIMEOUT;
+use crate::login::{LOGIN_TIMEOUT, TYPING_TIMEOUT};
 use crate::output::{Output, renew};
 use crate::worker::Worker;
 use crate::{Result, ZookeeperApi, input, login};
@@ -103,7 +103,8 @@ impl ZookeeperApi {
         // It is never closed as idle. A silent client loses it with its session.
         let _exchange = connection.activity().begin_exchange();
         let Greeting { frames, started } = if is_enforced && connection.certificate().is_none() {
-            timeout(HANDSHAKE_TIMEOUT, Box::pin(login::start(&client, &mut stream, &mut request))).await??
+            let starting = Box::pin(login::start(&client, &mut stream, &mut request));
+            timeout(TYPING_TIMEOUT + HANDSHAKE_TIMEOUT, starting).await??
         } else {
             timeout(HANDSHAKE_TIMEOUT, Box::pin(client.start(&mut request))).await??
         };

@@ -13,7 +13,7 @@ use holdfast_node::service::{Account, AllowanceKind, ServiceError};
 use holdfast_runtime::tls::Stream;
 use holdfast_zookeeper_wire::{Code, ConnectRequest, Field as _, Identity, Op, Request, Response};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::Result;
 use crate::client::Client;
@@ -23,6 +23,8 @@ use crate::passwords::Digest;
 
 /// The time that a client has to present its token, and before that to send its handshake.
 pub(crate) const LOGIN_TIMEOUT: Duration = Duration::from_secs(5);
+/// The time for a new session that sends nothing but pings, as zkCli does while a person types the token.
+pub(crate) const TYPING_TIMEOUT: Duration = Duration::from_secs(120);
 /// The frames that it may send meanwhile.
 const LOGIN_FRAMES_MAX: usize = 256;
 /// The size of such a frame, which fits the largest JWT.
@@ -36,6 +38,7 @@ const RANDOM_ID_BIT: i64 = 1 << 62;
 struct Login<'a> {
     client: &'a Client<'a>,
     stream: &'a mut Stream,
+    deadline: Instant,
     /// The client of the session that is to be resumed.
     owner: Option<Requester>,
     identities: Vec<Identity>,
@@ -54,13 +57,13 @@ pub(crate) async fn start(
         return Err("it has no TLS".into());
     }
 
-    let mut deadline = Instant::now() + LOGIN_TIMEOUT;
-    let mut login = Login { client, stream, owner: None, identities: Vec::new(), failure: None };
+    let deadline = Instant::now() + TYPING_TIMEOUT;
+    let mut login = Login { client, stream, deadline, owner: None, identities: Vec::new(), failure: None };
     if request.session.id == 0 {
         request.session.id = (rand::random::<i64>() & i64::MAX) | RANDOM_ID_BIT;
     } else {
         match login.renew_as_owner(request).await.inspect_err(|error| client.warn_of(error)) {
-            Ok(until) => deadline = deadline.min(until),
+            Ok(until) => login.deadline = until.min(Instant::now() + LOGIN_TIMEOUT),
             Err(error) if error == Rejection::SessionNotFound.into() => {
                 return Ok(Greeting::expired(request));
             }
@@ -68,8 +71,8 @@ pub(crate) async fn start(
         }
     }
 
-    let waited = timeout_at(deadline, login.wait_for_token(request, deadline)).await;
-    if !matches!(waited, Ok(Ok(_))) {
+    let waited = login.wait_for_token(request).await;
+    if waited.is_err() {
         client.warn(
             login
                 .failure
@@ -77,7 +80,7 @@ pub(crate) async fn start(
                 .unwrap_or("it has neither a certificate nor a token as its digest password"),
         );
     }
-    let (xid, authenticated) = waited??;
+    let (xid, authenticated) = waited?;
 
     let password = password_of(request);
     let action = match login.owner {
@@ -125,47 +128,58 @@ impl Login<'_> {
     }
 
     /// Returns the xid of the request with the token, and what that has proved.
-    async fn wait_for_token(
-        &mut self,
-        granted: &ConnectRequest,
-        deadline: Instant,
-    ) -> Result<(i32, Authenticated)> {
+    async fn wait_for_token(&mut self, granted: &ConnectRequest) -> Result<(i32, Authenticated)> {
+        // A client that lives pings after a third of its timeout.
+        let silence_max =
+            LOGIN_TIMEOUT.max(Duration::from_millis(granted.session.timeout_ms.unsigned_abs().into()) / 2);
         let mut unsent = handshake_response(&granted.session);
         for _ in 0..LOGIN_FRAMES_MAX {
             // A timeout does not interrupt what is ready, and a late frame would vouch for the session.
-            if deadline <= Instant::now() {
+            if self.deadline <= Instant::now() {
                 break;
             }
-            self.stream.write_all(&unsent).await?;
-            self.stream.flush().await?;
-
-            let length = self.stream.read_u32().await? as usize;
-            let mut memory =
-                self.client.service.admission().allowance(Some(&Account::anonymous()), AllowanceKind::Login);
-            if length > LOGIN_FRAME_BYTES_MAX || (length > UNCOUNTED_BYTES && !memory.try_resize(length)) {
-                break;
+            let until = self.deadline.min(Instant::now() + silence_max);
+            match timeout_at(until, self.exchange(&unsent)).await?? {
+                (xid, Ok(authenticated)) => return Ok((xid, authenticated)),
+                (xid, Err(code)) => unsent = response(xid, code),
             }
-            let mut frame = vec![0; length];
-            self.stream.read_exact(&mut frame).await?;
-            let frame = &mut Bytes::from(frame);
-
-            let xid = i32::take(frame)?;
-            let code = match Op::from_repr(i32::take(frame)?) {
-                Some(Op::Auth) => match self.try_password(&Request::take_body(Op::Auth, frame)?).await? {
-                    Ok(authenticated) => return Ok((xid, authenticated)),
-                    Err(code) => code,
-                },
-                Some(Op::Ping) => Code::OK,
-                Some(Op::CloseSession) if self.owner.is_none() => Code::OK,
-                // Clients ignore an error here, and would wait for ever.
-                Some(Op::SetWatches | Op::SetWatches2) => break,
-                Some(Op::Sasl) => Code::AUTH_FAILED,
-                _ if self.failure.is_some() => Code::AUTH_FAILED,
-                _ => Code::NO_AUTH,
-            };
-            unsent = response(xid, code);
         }
         Err("it has presented no token".into())
+    }
+
+    /// Sends a frame, and returns the xid of the next request, with what its token has proved or else with its error.
+    async fn exchange(&mut self, unsent: &[u8]) -> Result<(i32, Result<Authenticated, Code>)> {
+        self.stream.write_all(unsent).await?;
+        self.stream.flush().await?;
+
+        let length = self.stream.read_u32().await? as usize;
+        let mut memory =
+            self.client.service.admission().allowance(Some(&Account::anonymous()), AllowanceKind::Login);
+        if length > LOGIN_FRAME_BYTES_MAX || (length > UNCOUNTED_BYTES && !memory.try_resize(length)) {
+            return Err("a frame is too large".into());
+        }
+        let mut frame = vec![0; length];
+        timeout(LOGIN_TIMEOUT, self.stream.read_exact(&mut frame)).await??;
+        let frame = &mut Bytes::from(frame);
+
+        let xid = i32::take(frame)?;
+        let op = Op::from_repr(i32::take(frame)?);
+        if op != Some(Op::Ping) {
+            self.deadline = self.deadline.min(Instant::now() + LOGIN_TIMEOUT);
+        }
+        let code = match op {
+            Some(Op::Auth) => {
+                return Ok((xid, self.try_password(&Request::take_body(Op::Auth, frame)?).await?));
+            }
+            Some(Op::Ping) => Code::OK,
+            Some(Op::CloseSession) if self.owner.is_none() => Code::OK,
+            // Clients ignore an error here, and would wait for ever.
+            Some(Op::SetWatches | Op::SetWatches2) => return Err("it sets watches before its token".into()),
+            Some(Op::Sasl) => Code::AUTH_FAILED,
+            _ if self.failure.is_some() => Code::AUTH_FAILED,
+            _ => Code::NO_AUTH,
+        };
+        Ok((xid, Err(code)))
     }
 
     /// Any other password gets no error, because a client repeats all of them, in any order, and gives up after one.

@@ -84,7 +84,7 @@ impl<'a> Output<'a> {
             pings: Semaphore::new(0),
             is_ending: AtomicBool::new(false),
             contact: parking_lot::Mutex::new(Contact {
-                received_at: Instant::now(),
+                received_at: renewed_at,
                 sent_at: Instant::now(),
                 pings_in_time: false,
                 waits: Arc::default(),
@@ -205,7 +205,9 @@ impl<'a> Output<'a> {
     /// Closes the connection. The session's timeout counts from the last frame, as in ZooKeeper.
     pub(crate) async fn close(&self) {
         drop(self.writer.lock().await.0.shutdown().await);
-        if self.is_due.load(Relaxed) && !self.is_ending() {
+        // A renewal that was under way has been dropped with the connection.
+        let is_due = *self.renewed_at.borrow() < self.contact.lock().received_at;
+        if is_due && !self.is_ending() {
             // A failure is safe to ignore: no frame was sent that relies on this renewal.
             drop(renew(self.client, self.session).await);
         }

@@ -9,6 +9,8 @@ use holdfast_zookeeper_wire::{Acl, Code, Event, EventKind, Op, Request, Response
 use crate::Result;
 use crate::worker::{Worker, code_of};
 
+type ReadResults = Vec<Result<ZnodeView, Code>>;
+
 #[expect(clippy::wildcard_enum_match_arm, reason = "only reads get here")]
 fn read_of(request: &Request) -> (ZnodeRead, String) {
     let read = match request.op {
@@ -35,7 +37,12 @@ fn response((request, result): (&Request, Result<ZnodeView, Code>)) -> Response 
 
 impl Worker<'_> {
     /// Reads znodes at one revision, and adds the events up to it.
-    async fn read(&mut self, reads: &[(ZnodeRead, String)]) -> Result<Vec<Result<ZnodeView, Code>>> {
+    async fn read(&mut self, reads: &[(ZnodeRead, String)]) -> Result<ReadResults> {
+        Ok(self.try_read(reads).await?.unwrap_or_else(|code| vec![Err(code); reads.len()]))
+    }
+
+    /// Like [`Self::read`], with the code that refuses all of them.
+    async fn try_read(&mut self, reads: &[(ZnodeRead, String)]) -> Result<Result<ReadResults, Code>> {
         self.charge = None;
         let session = &self.session;
         let read = |caller| async move {
@@ -43,10 +50,10 @@ impl Worker<'_> {
         };
         let (results, charge) = match self.client.run(Demand::new(Priority::Normal, 0), read).await {
             Ok(found) => found,
-            Err(error) => return Ok(vec![Err(code_of(error)?); reads.len()]),
+            Err(error) => return Ok(Err(code_of(error)?)),
         };
         self.charge = charge;
-        self.advance(results.revision).await.map(|()| results.value)
+        self.advance(results.revision).await.map(|()| Ok(results.value))
     }
 
     pub(crate) async fn read_one(&mut self, request: &Request) -> Result<Response> {
@@ -82,10 +89,10 @@ impl Worker<'_> {
         if !matches!(request.mode, 0 | 1) || !self.session.prepare_watch(&request.path, kind) {
             return Ok(Code::BAD_ARGUMENTS);
         }
-        // The empty read fixes the revision after which the watch fires.
-        self.read(&[]).await?;
-        self.session.finish_watch(&request.path, kind, true);
-        Ok(Code::OK)
+        // The empty read checks the policy, and fixes the revision after which the watch fires.
+        let code = self.try_read(&[]).await?.err().unwrap_or(Code::OK);
+        self.session.finish_watch(&request.path, kind, code == Code::OK);
+        Ok(code)
     }
 
     pub(crate) async fn find_watches(&mut self, request: &Request) -> Result<Code> {

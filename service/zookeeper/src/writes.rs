@@ -14,6 +14,8 @@ const BATCH_OPS_MAX: usize = 256;
 /// Or once it has this part of what its account may write in a second. Sessions that wait for that rate then take short turns, and
 /// none stops reading its socket for so long that its client gives up.
 const BATCHES_PER_SECOND: u64 = 32;
+/// A create with this mode fails with `BAD_ARGUMENTS`, in its place among the requests.
+const INVALID_MODE: i32 = -1;
 
 /// Returns the operations of a request, if it is a write.
 pub(crate) fn operations(frame: &Frame) -> Option<Vec<ZnodeOp>> {
@@ -32,11 +34,24 @@ fn operation(request: &Request, is_part: bool) -> Option<ZnodeOp> {
     // One entry too many gets the same error as a million, which would be copied on their way to the log.
     let acl = || request.acl.iter().take(ZNODE_ACL_MAX + 1).cloned().collect();
     let create = |flags| ZnodeOp::Create { path: path(), data: data(), acl: acl(), flags };
+    let has_ttl = matches!(mode, flags::TTL | flags::SEQUENTIAL_TTL);
     Some(match request.op {
+        Op::CreateTtl if has_ttl => {
+            let is_sequential = mode == flags::SEQUENTIAL_TTL;
+            ZnodeOp::CreateTtl {
+                path: path(),
+                data: data(),
+                acl: acl(),
+                is_sequential,
+                ttl_ms: request.ttl_ms,
+            }
+        }
+        // The mode and the operation disagree about a TTL.
+        Op::CreateTtl => create(INVALID_MODE),
+        Op::Create | Op::Create2 | Op::CreateContainer if has_ttl => create(INVALID_MODE),
         // Outside a multi, the flag alone makes no container.
         Op::Create | Op::Create2 if mode == flags::CONTAINER && !is_part => create(0),
         Op::Create | Op::Create2 | Op::CreateContainer => create(mode),
-        Op::CreateTtl => create(if mode > flags::CONTAINER { mode } else { -1 }),
         Op::Delete => ZnodeOp::Delete { path: path(), version },
         Op::SetData => ZnodeOp::SetData { path: path(), data: data(), version },
         Op::SetAcl if !is_part => ZnodeOp::SetAcl { path: path(), acl: acl(), version },
@@ -66,7 +81,7 @@ fn response(request: &Request, result: Result<Vec<(String, Stat)>, (usize, Code)
         Err((_, code)) if request.op != Op::Multi => return code.into(),
         Ok(results) => {
             let op = |part: &Request| {
-                if part.op == Op::CreateContainer || part.mode == flags::CONTAINER {
+                if matches!(part.op, Op::CreateContainer | Op::CreateTtl) || part.mode == flags::CONTAINER {
                     Op::Create2
                 } else {
                     part.op
@@ -128,13 +143,16 @@ impl Worker<'_> {
     }
 
     /// Beside members without the level for a write, it gets the error that those would give.
-    fn code_of_write(&self, error: ServiceError, batch: &[Vec<ZnodeOp>]) -> Result<Code> {
+    /// The index is that of its first operation that needs the level.
+    fn code_of_write(&self, error: ServiceError, batch: &[Vec<ZnodeOp>]) -> Result<(usize, Code)> {
         let ServiceError::Cluster(ClusterRefusal::MembersLackLevel, why) = error else {
-            return code_of(error);
+            return Ok((0, code_of(error)?));
         };
         self.client.warn(&why);
-        let names_certificate = batch.iter().flatten().any(ZnodeOp::names_certificate);
-        Ok(if names_certificate { Code::INVALID_ACL } else { Code::BAD_ARGUMENTS })
+        let first = |has: fn(&ZnodeOp) -> bool, code| Some((batch.iter().flatten().position(has)?, code));
+        let found = first(ZnodeOp::has_ttl, Code::UNIMPLEMENTED)
+            .or_else(|| first(ZnodeOp::names_certificate, Code::INVALID_ACL));
+        Ok(found.unwrap_or((0, Code::BAD_ARGUMENTS)))
     }
 
     /// Executes writes and responds to them, unless several are rejected as a whole.
@@ -147,10 +165,10 @@ impl Worker<'_> {
             .await
         {
             Ok(outcomes) => outcomes,
-            Err(error) if frames.len() > 1 => return self.code_of_write(error, batch).map(Err),
+            Err(error) if frames.len() > 1 => return Ok(Err(self.code_of_write(error, batch)?.1)),
             Err(error) => vec![ZnodeOutcome {
                 revision: self.client.service.revision(),
-                result: Err((0, self.code_of_write(error, batch)?)),
+                result: Err(self.code_of_write(error, batch)?),
             }],
         };
 

@@ -41,6 +41,7 @@ pub enum Goal {
     EtcdRevokeLease,
     EtcdCompact,
     EtcdAdvertise,
+    EtcdServe,
     SetRetention,
     Trim,
     Convert,
@@ -58,6 +59,7 @@ pub enum Goal {
     OpenWithToken,
     ReplaceSessionToken,
     WriteZnodes,
+    CreateTtlNode,
     DeleteContainers,
     ImportZnodes,
     SetEncryptionKey,
@@ -177,6 +179,7 @@ pub fn count_command(command: &Command) {
         Command::Etcd(EtcdCommand::RevokeLease { .. }) => Goal::EtcdRevokeLease,
         Command::Etcd(EtcdCommand::Compact { .. }) => Goal::EtcdCompact,
         Command::Etcd(EtcdCommand::Advertise { .. }) => Goal::EtcdAdvertise,
+        Command::Etcd(EtcdCommand::Serve { .. }) => Goal::EtcdServe,
         Command::History(HistoryCommand::SetRetention { .. }) => Goal::SetRetention,
         Command::History(HistoryCommand::Trim(_)) => Goal::Trim,
         Command::History(HistoryCommand::Convert { .. }) => Goal::Convert,
@@ -206,6 +209,9 @@ pub fn count_command(command: &Command) {
             TreeAction::Resume { .. } => Goal::ResumeTreeSession,
             TreeAction::Open { .. } => Goal::OpenWithToken,
             TreeAction::Identify { .. } => Goal::ReplaceSessionToken,
+            TreeAction::Write { .. } if tree.ops().any(holdfast_core::domain::ZnodeOp::has_ttl) => {
+                Goal::CreateTtlNode
+            }
             TreeAction::Write { .. } => Goal::WriteZnodes,
             TreeAction::DeleteContainers => Goal::DeleteContainers,
             TreeAction::Import(_) => Goal::ImportZnodes,

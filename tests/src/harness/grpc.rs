@@ -98,6 +98,19 @@ impl GrpcClient {
             grpc.streaming(request, PathAndQuery::from_static(path), ProstCodec::<Q, A>::default());
         Ok(GrpcStream { requests, responses: in_time(responses).await??.into_inner() })
     }
+
+    /// Sends the only request of a call that has a stream of responses.
+    pub async fn download<Q, A>(&self, path: &'static str, request: Q) -> Result<GrpcStream<Q, A>, Status>
+    where
+        Q: prost::Message + Default + 'static,
+        A: prost::Message + Default + 'static,
+    {
+        let (requests, _) = mpsc::unbounded_channel();
+        let (mut grpc, request) = self.prepare(request).await?;
+        let responses =
+            grpc.server_streaming(request, PathAndQuery::from_static(path), ProstCodec::<Q, A>::default());
+        Ok(GrpcStream { requests, responses: in_time(responses).await??.into_inner() })
+    }
 }
 
 impl<Q, A> GrpcStream<Q, A> {

@@ -34,7 +34,7 @@ impl Zookeeper {
         Ok(java)
     }
 
-    /// Starts servers with default settings, but without a limit on connections and without deleting containers.
+    /// Starts servers with default settings, but with TTL nodes, without a limit on connections, and without deleting containers.
     pub async fn start(count: usize, is_measured: bool) -> Result<Self> {
         let ports = PortReservation::take(3 * count)?.release()?;
         let scratch = if is_measured { Scratch::durable()? } else { Scratch::new()? };
@@ -57,6 +57,7 @@ impl Zookeeper {
                 format!("{settings}\nclientPortAddress={host}\nclientPort={port}\n{members}"),
             )?;
             let main = [
+                "-Dzookeeper.extendedTypesEnabled=true",
                 "-Dznode.container.checkIntervalMs=86400000",
                 "org.apache.zookeeper.server.quorum.QuorumPeerMain",
                 "./zoo.cfg",

@@ -39,6 +39,8 @@ impl Level {
     pub const SUSPENSION: Self = Self(6);
     /// The level at which a cluster records its predecessors and its successor. It is the same one.
     pub const SUCCESSION: Self = Self::SUSPENSION;
+    /// The level of znodes with a TTL, of the replicated namespace of the etcd API, and of restored leases. It is the same one.
+    pub const TTL_NODES: Self = Self::SUSPENSION;
 
     /// Checks that a build that supports levels up to `supported` can use data of this level.
     ///
@@ -97,6 +99,7 @@ impl Command {
             Self::Access(AccessChange::Delete { .. } | AccessChange::SetKeys { .. })
             | Self::RollbackPrefix(_)
             | Self::SetSchema(_) => (Level::ACCESS, true),
+            Self::Etcd(crate::domain::EtcdCommand::Serve { .. }) => (Level::TTL_NODES, true),
             Self::Etcd(_) => (Level::ETCD, true),
             Self::History(HistoryCommand::Release(release)) => (release.action.level(), true),
             Self::History(HistoryCommand::Convert { .. }) => (Level::HOLDS, true),

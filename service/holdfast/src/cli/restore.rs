@@ -166,16 +166,26 @@ fn describe_source(restored: &Restoration, request: &RestoreRequest<'_>) -> Stri
             of.revision, of.cluster_id, of.made_at
         ),
         (_, Some(etcd)) => format!(
-            "restored revision {} of an etcd snapshot into namespace {}\n{}",
+            "restored revision {} of an etcd snapshot into namespace {}\n{}{}",
             etcd.revision,
             request.etcd_namespace,
-            describe_etcd(etcd)
+            describe_etcd(etcd),
+            warning_for_lua(etcd.revision, restored.revision).unwrap_or_default()
         ),
         _ => format!(
             "{} was already restored from this backup and never started; nothing was changed\n",
             request.data_dir.display()
         ),
     }
+}
+
+/// Returns a warning if the restore has made revisions longer than the 14 digits that Lua's JSON keeps.
+fn warning_for_lua(before: u64, after: u64) -> Option<&'static str> {
+    const ROUNDED: u64 = 100_000_000_000_000;
+    (before < ROUNDED && ROUNDED <= after).then_some(
+        "warning   revisions now have over 14 digits, which Lua clients such as APISIX round; if you have any, restore into a \
+         new directory with --move before a client connects\n",
+    )
 }
 
 pub(super) fn describe_etcd(etcd: &EtcdSummary) -> String {

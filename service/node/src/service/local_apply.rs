@@ -95,6 +95,13 @@ impl Service {
         })
     }
 
+    /// Proposes a command of this node itself, once, and waits until this node has applied it.
+    pub(super) async fn propose_own_and_apply(&self, command: Command) -> Result<()> {
+        let write = ProposeForFollower { propose: Propose::new(command, None), follower: self.node_id() };
+        let (_, index) = self.on_leader_once(&write).await?;
+        self.wait_applied(index).await
+    }
+
     /// Sends the commit of a command to all followers at once, if it may have released a lock that has waiters there.
     fn announce_release(&self, command: &Command) {
         let deletes = |txn: &EtcdTxn| txn.ops().iter().any(|op| matches!(op, EtcdOp::Delete { .. }));
@@ -109,7 +116,7 @@ impl Service {
     pub(super) async fn apply_committed(&self, caller: &Caller) -> Result<()> {
         let confirmed = self.route(caller, Effect::ReadOnly, |executor| self.read_index(caller, executor));
         self.wait_applied(confirmed.await?).await?;
-        self.etcd_writes.record_caught_up();
+        self.has_caught_up.store(true, std::sync::atomic::Ordering::SeqCst);
         Ok(())
     }
 

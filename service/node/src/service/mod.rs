@@ -78,7 +78,6 @@ pub use self::config_releases::{
     ConfigState, Delivery, GetRelease, GetReleaseStatus, ListReleases, REPORT_WAIT_MS_MAX, RolloutSettings,
     default_pause_ms, merge_layers,
 };
-pub(crate) use self::etcd::OwnWrites;
 pub use self::etcd::{EtcdMember, EtcdStatus, GetLease, LeaseInfo, ListEtcdLocks, ListLeases, WatchSlot};
 pub(crate) use self::forward::Forwarder;
 pub use self::history::{GetRetention, ListSecretPrefixes};
@@ -143,7 +142,8 @@ pub struct Service {
     pub(crate) tree_feed: Arc<TreeFeed>,
     pub(crate) consumers: config_releases::Consumers,
     pub(crate) config_release_waiters: config_releases::ConfigReleaseWaiters,
-    pub(crate) etcd_writes: OwnWrites,
+    /// Whether this node has applied all that was committed before the start of this process.
+    pub(crate) has_caught_up: std::sync::atomic::AtomicBool,
     pub(crate) was_etcd_ready: std::sync::atomic::AtomicBool,
     pub(crate) apis: Apis,
     pub(crate) drain: Drain,

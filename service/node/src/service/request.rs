@@ -217,7 +217,7 @@ fn command_action(command: &Command) -> (&'static str, AuditLevel) {
         | Command::SetEncryptionKey { .. }
         | Command::Operate(_)
         | Command::Succession(_)
-        | Command::Etcd(EtcdCommand::Advertise { .. }) => ("maintain", admin),
+        | Command::Etcd(EtcdCommand::Advertise { .. } | EtcdCommand::Serve { .. }) => ("maintain", admin),
     }
 }
 
@@ -322,7 +322,7 @@ fn write_command(f: &mut fmt::Formatter<'_>, command: &Command) -> fmt::Result {
         | Command::Etcd(EtcdCommand::Compact { namespace, .. }) => AccessRequest::Namespace(namespace),
         Command::History(_)
         | Command::Access(AccessChange::SetKeys { .. })
-        | Command::Etcd(EtcdCommand::Advertise { .. })
+        | Command::Etcd(EtcdCommand::Advertise { .. } | EtcdCommand::Serve { .. })
         | Command::Found { .. }
         | Command::Tick
         | Command::Expire(_)

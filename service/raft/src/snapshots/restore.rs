@@ -15,8 +15,8 @@ use std::sync::Arc;
 use holdfast_core::NamespaceName;
 use holdfast_core::access::Policy;
 use holdfast_core::domain::{
-    Command, ConfigItem, Fault, Lineage, Machine, Proposal, RestoreKind, SessionSpec, Succession, Tables,
-    View,
+    Command, ConfigItem, Fault, LEVEL, Level, Lineage, Machine, Proposal, RestoreKind, SessionSpec,
+    Succession, Tables, View,
 };
 use holdfast_core::{LeaderId, Member, NodeId, Revision, SessionId, Term};
 use holdfast_storage::data_dir::DataDir;
@@ -104,8 +104,12 @@ pub fn begin_lineage(state: &StateDb, kind: RestoreKind, lineage: &Lineage) -> i
 
 /// Applies a command to a restored state, with the cluster level that it needs, as part of the first entry.
 pub fn apply_to_restored(state: &StateDb, member: NodeId, command: Command) -> io::Result<()> {
+    apply_at_level(state, member, command.level(), command)
+}
+
+fn apply_at_level(state: &StateDb, member: NodeId, level: Level, command: Command) -> io::Result<()> {
     let mut machine = load_machine(state)?;
-    let proposal = Proposal { level: command.level(), time: machine.meta().time, replay: None, command };
+    let proposal = Proposal { level, time: machine.meta().time, replay: None, command };
     let reader = LiveReader::new(state);
     let mut batch = machine.batch(&reader);
     let applied =
@@ -118,6 +122,7 @@ pub fn apply_to_restored(state: &StateDb, member: NodeId, command: Command) -> i
 pub struct EtcdImport<'a> {
     state: &'a StateDb,
     namespace: &'a NamespaceName,
+    member: NodeId,
     machine: Machine,
     items: Vec<ConfigItem>,
     bytes: usize,
@@ -140,7 +145,7 @@ impl<'a> EtcdImport<'a> {
         batch.begin_etcd_import(lineage, namespace, leases).map_err(io::Error::other)?;
         state.write(tables::rows(batch.finish()))?;
         mark_first_entry(state, lineage)?;
-        Ok(Self { state, namespace, machine, items: Vec::new(), bytes: 0 })
+        Ok(Self { state, namespace, member: lineage.member, machine, items: Vec::new(), bytes: 0 })
     }
 
     /// Adds a key, at most once.
@@ -164,6 +169,8 @@ impl<'a> EtcdImport<'a> {
     /// Writes the last keys, and sorts the files, which would otherwise stall the node's first writes.
     pub fn finish(mut self) -> io::Result<()> {
         self.write()?;
+        // The rows have the layout of an earlier level, which the leader converts. The cluster is new, so it has every feature.
+        apply_at_level(self.state, self.member, LEVEL, Command::Tick)?;
         self.state.compact(&Compaction::everything(), || ()).map_err(io::Error::other)
     }
 }

@@ -46,6 +46,8 @@ async fn every_command_notifies_of_its_revision_without_a_later_entry() {
     let mut without_events = 0;
     for (_, proposal) in history_with_every_command(1, 2_400) {
         let kind = command_kind(&proposal.command);
+        // The history can record a standby, whose call a bare handle would wait for.
+        handle.note_takeover();
         handle.raise_level(proposal.command.level()).await.unwrap();
         let applied = handle.propose(proposal.command, None).await.unwrap();
         without_events += usize::from(notified < applied.revision && applied.events.is_empty());

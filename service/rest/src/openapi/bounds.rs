@@ -27,15 +27,11 @@ fn field_limits() -> Vec<(&'static str, &'static str, Value)> {
             "additionalProperties": narrowed(text(limits::LABEL_BYTES_MAX), &json!({ "type": "string" })),
         })
     };
-    let put = |schema| {
+    let put = |(schema, bytes_max): (_, usize)| {
         [
             (schema, "key", config_key()),
-            (schema, "value", json!({ "maxLength": limits::VALUE_BYTES_MAX })),
-            (
-                schema,
-                "value_base64",
-                json!({ "maxLength": limits::VALUE_BYTES_MAX.div_ceil(3) * 4, "pattern": BASE64 }),
-            ),
+            (schema, "value", json!({ "maxLength": bytes_max })),
+            (schema, "value_base64", json!({ "maxLength": bytes_max.div_ceil(3) * 4, "pattern": BASE64 })),
             (
                 schema,
                 "content_type",
@@ -126,7 +122,11 @@ fn field_limits() -> Vec<(&'static str, &'static str, Value)> {
         ("SetAddressRequest", "peer", address()),
         ("SetAddressRequest", "gossip", address()),
     ];
-    fields.extend(["TxnPut", "BatchPut"].into_iter().flat_map(put));
+    fields.extend(
+        [("TxnPut", limits::VALUE_BYTES_MAX), ("BatchPut", limits::BATCH_BYTES_MAX)]
+            .into_iter()
+            .flat_map(put),
+    );
     fields
 }
 

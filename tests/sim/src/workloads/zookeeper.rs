@@ -160,10 +160,14 @@ fn write(actor: &Actor, known: &mut Known) -> Request {
     let path = pick(&PATHS);
     let (id, value) = actor.new_value();
     let container = unique_id("/container");
-    let request = match random_range(0..10) {
+    let request = match random_range(0..11) {
         0..4 => Request::set(path, value),
         4..7 => Request::create(path, value, pick(&[0, flags::EPHEMERAL])),
         7..9 => Request::new(Op::Delete, path),
+        9 => Request::multi([
+            Request::create(&container, "", flags::CONTAINER),
+            Request { ttl_ms: 500, ..Request::create(container + "/", "", flags::SEQUENTIAL_TTL) },
+        ]),
         _ => Request::multi([
             Request::create(&container, "", flags::CONTAINER),
             Request::create(container + "/", "", flags::EPHEMERAL | flags::SEQUENTIAL),

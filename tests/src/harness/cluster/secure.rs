@@ -41,9 +41,7 @@ impl Cluster {
         options: &NodeOptions,
     ) -> Result<Self> {
         let mut cluster = Self::empty(Scratch::durable()?)?;
-        cluster.http =
-            security.http_builder(Some(security.admin_token()))?.timeout(REQUEST_TIMEOUT).build()?;
-        cluster.security = Some(security.clone());
+        cluster.set_security(security)?;
         for index in 0..count {
             let mut node = Node::new(binary, cluster.scratch.path(), &format!("n{index}"), options.clone())?;
             node.secure(security, mode);
@@ -56,6 +54,13 @@ impl Cluster {
     /// The files of a cluster that was started with some.
     pub const fn security(&self) -> &Security {
         self.security.as_ref().expect("the cluster was started with `start_secure`")
+    }
+
+    /// Sets the files for [`Self::restart_in`], and makes the harness use them.
+    pub fn set_security(&mut self, security: &Security) -> Result<()> {
+        self.http = security.http_builder(Some(security.admin_token()))?.timeout(REQUEST_TIMEOUT).build()?;
+        self.security = Some(security.clone());
+        Ok(())
     }
 
     /// Stops a node gracefully, starts it in `mode`, and waits until it serves.

@@ -255,7 +255,9 @@ impl<T: Tables> Check<'_, T> {
                 | HistoryCommand::Trim(_)
                 | HistoryCommand::Convert { .. },
             )
-            | Command::Etcd(EtcdCommand::Advertise { .. }) => self.need(&Need::Admin),
+            | Command::Etcd(EtcdCommand::Advertise { .. } | EtcdCommand::Serve { .. }) => {
+                self.need(&Need::Admin)
+            }
         }
     }
 
@@ -317,7 +319,15 @@ impl<T: Tables> Check<'_, T> {
     fn controls(&self, id: &SessionId) -> Result<bool, Fault> {
         Ok(self.ignores_owners
             || self.view.session_owner(id)?.as_ref() == Some(&self.principal.subject)
-            || self.policy.granted_by(self.principal, &Need::Admin).is_some())
+            || self.policy.granted_by(self.principal, &Need::Admin).is_some()
+            || self.shares_restored_lease(id)?)
+    }
+
+    /// A snapshot of etcd does not say whose a lease is. So all who could delete its keys anyway may use it, as in etcd.
+    fn shares_restored_lease(&self, id: &SessionId) -> Result<bool, Fault> {
+        Ok(self.view.is_unclaimed_restored_lease(id)?
+            && self.need(&Need::Session).is_ok()
+            && self.denied_key(id)?.is_none())
     }
 
     fn not_owner(&self, session: Option<&SessionId>) -> Step {

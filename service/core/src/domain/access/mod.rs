@@ -100,6 +100,9 @@ impl<T: Tables> Entry<'_, '_, T> {
         let mut outcome = self.execute(leader, command, plan)?;
         if let Some(requester) = requester {
             self.record_owners(requester)?;
+            if outcome.is_ok() {
+                self.adopt_restored_leases(command, requester)?;
+            }
             outcome = outcome.map_err(|rejection| self.hide_unreadable_waits(requester, rejection));
         }
         if outcome.is_ok() {

@@ -3,16 +3,30 @@
 use crate::SessionId;
 use crate::access::{Requester, Subject};
 use crate::domain::entry::Entry;
+use crate::domain::etcd::snapshot::RESTORED_LEASE;
+use crate::domain::sessions::session::Session;
 use crate::domain::tables::key::{KeyRange, KeyReader};
 use crate::domain::{
-    Change, EndReason, Fault, Page, SessionState, SessionView, Table, Tables, View, tables::key,
-    tables::record,
+    Change, Command, EndReason, EtcdCommand, Fault, Level, Page, SessionState, SessionView, Table, Tables,
+    View, tables::key, tables::record,
 };
 
 impl<T: Tables> View<'_, T> {
     /// Returns the owner of a live or ended session. Sessions of anonymous requesters and of the admin token have none.
     pub fn session_owner(&self, id: &SessionId) -> Result<Option<Subject>, Fault> {
         record::read(self.tables(), Table::SessionOwner, &key::session(id))
+    }
+
+    /// Returns whether a session is a lease from a snapshot of etcd that no subject has put a key on since.
+    pub(super) fn is_unclaimed_restored_lease(&self, id: &SessionId) -> Result<bool, Fault> {
+        if id.as_lease().is_none()
+            || self.current_meta()?.level < Level::TTL_NODES
+            || self.session_owner(id)?.is_some()
+        {
+            return Ok(false);
+        }
+        let lease = record::read::<Session>(self.tables(), Table::Session, &key::session(id))?;
+        Ok(lease.is_some_and(|lease| lease.spec.name == RESTORED_LEASE))
     }
 
     /// Returns the live sessions of one owner, by id.
@@ -59,6 +73,21 @@ impl<T: Tables> Entry<'_, '_, T> {
         }
         if created > 0 {
             self.update_account(&owner.account(), |usage| usage.sessions += created)?;
+        }
+        Ok(())
+    }
+
+    /// Makes the requester the owner of the restored leases that its command puts keys on.
+    pub(super) fn adopt_restored_leases(
+        &mut self,
+        command: &Command,
+        requester: &Requester,
+    ) -> Result<(), Fault> {
+        let Command::Etcd(EtcdCommand::Txn { txn, .. }) = command.inner() else { return Ok(()) };
+        for id in txn.puts().filter_map(|put| put.lease).filter(|id| *id != 0).map(SessionId::lease) {
+            if self.view().is_unclaimed_restored_lease(&id)? {
+                self.adopt_session(&id, requester)?;
+            }
         }
         Ok(())
     }

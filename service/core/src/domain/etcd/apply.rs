@@ -29,6 +29,19 @@ impl<T: Tables> Entry<'_, '_, T> {
                 self.advertise(*node, url.as_ref().filter(|_| self.meta.members.contains(node)));
                 Ok(Ok(Success::Ticked))
             }
+            EtcdCommand::Serve { namespace } => {
+                let is_free = match self.view().etcd_namespace()? {
+                    Some(served) => {
+                        served != *namespace
+                            && self.view().lease_with_keys_in(|name| *name == served)?.is_none()
+                    }
+                    None => true,
+                };
+                if is_free {
+                    self.rows.put(Table::EtcdNamespace, Vec::new(), namespace);
+                }
+                Ok(Ok(Success::Ticked))
+            }
         }
     }
 

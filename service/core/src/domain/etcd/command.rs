@@ -41,6 +41,8 @@ pub enum EtcdCommand {
         /// The URL; `None` if it does not serve them.
         url: Option<String>,
     },
+    /// Makes a namespace the only one that etcd clients can write, unless leases still have keys in the present one.
+    Serve { namespace: NamespaceName },
 }
 
 /// Conditions, and two lists of operations. A key is put at most once on a path, and never also deleted.

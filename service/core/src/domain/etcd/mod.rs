@@ -7,7 +7,7 @@ mod command;
 mod locks;
 mod plan;
 mod read;
-mod snapshot;
+pub(crate) mod snapshot;
 mod span;
 
 pub use command::{

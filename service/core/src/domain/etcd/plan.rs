@@ -31,6 +31,10 @@ pub(super) fn signed(number: u64) -> i64 {
 impl<T: Tables> View<'_, T> {
     /// Plans a transaction as a write of keys.
     pub(crate) fn plan_etcd_write(&self, txn: &EtcdTxn, plan: &mut WritePlan<'_>) -> Result<(), PlanError> {
+        // A member that has not learned of a change of the namespace would grant the same locks again.
+        if self.etcd_namespace()?.is_some_and(|served| served != *plan.write.namespace()) {
+            return Err(Rejection::NamespaceNotFound.into());
+        }
         // Apply is frozen, so the ranges of a write depend on the history of the whole namespace.
         let meta = self.current_meta()?;
         let EtcdPlan { branches, deleted, changes } =

@@ -16,6 +16,9 @@ use crate::domain::{
 };
 use crate::{NamespaceName, SessionId};
 
+/// The name of a lease from a snapshot. A client cannot name its leases.
+pub(crate) const RESTORED_LEASE: &str = "restored from etcd";
+
 impl<T: Tables> Batch<'_, T> {
     /// Bootstraps an empty store at the first revision of a lineage, with a namespace, and with leases that have these
     /// TTLs in milliseconds. All earlier revisions are compacted.
@@ -48,7 +51,7 @@ impl<T: Tables> Batch<'_, T> {
         for (id, ttl_ms) in leases {
             let id = SessionId::lease(*id);
             let mut entry = self.entry();
-            let spec = SessionSpec::with_ttl(*ttl_ms);
+            let spec = SessionSpec { name: RESTORED_LEASE.to_owned(), ..SessionSpec::with_ttl(*ttl_ms) };
             let session = entry.add_session(&id, spec, lineage.revision, None);
             entry.put_session(&id, &session);
         }

@@ -101,6 +101,7 @@ pub(super) struct DecodedState {
     pub(super) trees: BTreeMap<NamespaceName, Tree>,
     pub(super) znodes: BTreeMap<Vec<u8>, Znode>,
     pub(super) child_lists: BTreeMap<Vec<u8>, String>,
+    pub(super) znode_ttls: BTreeMap<Vec<u8>, crate::domain::znode::rows::Ttl>,
     pub(super) due_containers: BTreeSet<Vec<u8>>,
     pub(super) tree_sessions: BTreeSet<i64>,
     pub(super) tree_credentials: BTreeSet<i64>,
@@ -293,6 +294,8 @@ impl DecodedState {
             Table::Succession => row.open::<crate::domain::Succession>().map(drop)?,
             Table::Tree => drop(self.trees.insert(k.last_namespace()?, row.open()?)),
             Table::Znode => drop(self.znodes.insert(key.to_vec(), row.open()?)),
+            Table::ZnodeTtl => drop(self.znode_ttls.insert(key.to_vec(), row.open()?)),
+            Table::EtcdNamespace => row.open::<NamespaceName>().map(drop)?,
             Table::ZnodeChildren => drop(self.child_lists.insert(key.to_vec(), row.open()?)),
             Table::DueContainer => self.due_containers.extend([row.open().map(|()| key.to_vec())?]),
             Table::TreeSession => {

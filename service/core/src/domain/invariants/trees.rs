@@ -16,6 +16,7 @@ pub(super) fn check(state: &DecodedState, violations: &mut Violations) {
     let mut due = BTreeSet::new();
     let mut znodes = 0;
     let mut lists = 0;
+    let mut ttls = 0;
     // Backwards, so that children come before their parents.
     for ((namespace, path), head) in state.heads.iter().rev() {
         let path = path.as_str();
@@ -46,6 +47,11 @@ pub(super) fn check(state: &DecodedState, violations: &mut Violations) {
                 path,
             );
         }
+        if let Some(ttl) = state.znode_ttls.get(&znode_key(namespace, path)) {
+            ttls += 1;
+            let is_due_later = container.is_some_and(|it| !names.is_empty() || Some(ttl.until) <= it.expires);
+            expect(is_due_later, "TTL", path);
+        }
         if let Some(container) = container {
             let is_found =
                 |expires| container.indexed.is_some_and(|at| (tree.containers_from..=expires).contains(&at));
@@ -61,6 +67,7 @@ pub(super) fn check(state: &DecodedState, violations: &mut Violations) {
     }
     expect(children.is_empty(), "parents", "znodes");
     expect((znodes, lists) == (state.znodes.len(), state.child_lists.len()), "number", "rows");
+    expect(ttls == state.znode_ttls.len(), "number", "TTLs");
     expect(due == state.due_containers, "index", "containers");
     for name in state.trees.keys() {
         expect(

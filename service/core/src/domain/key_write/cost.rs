@@ -67,13 +67,7 @@ impl Command {
         match (self.key_write(), self.inner()) {
             (Some(KeyWrite::Put(put)), _) => put.value.len(),
             (Some(write), _) => write.sent_values().iter().map(|(_, value, _)| value.len()).sum(),
-            (None, Self::Tree(tree)) => {
-                let data = tree.ops().filter_map(|op| match op {
-                    ZnodeOp::Create { data, .. } | ZnodeOp::SetData { data, .. } => data.as_ref(),
-                    ZnodeOp::Delete { .. } | ZnodeOp::SetAcl { .. } | ZnodeOp::Check { .. } => None,
-                });
-                data.map(|data| data.len()).sum()
-            }
+            (None, Self::Tree(tree)) => tree.ops().filter_map(ZnodeOp::data).map(bytes::Bytes::len).sum(),
             (None, _) => 0,
         }
     }

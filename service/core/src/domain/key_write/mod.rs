@@ -50,7 +50,8 @@ impl Command {
                 EtcdCommand::GrantLease { .. }
                 | EtcdCommand::RevokeLease { .. }
                 | EtcdCommand::Compact { .. }
-                | EtcdCommand::Advertise { .. },
+                | EtcdCommand::Advertise { .. }
+                | EtcdCommand::Serve { .. },
             )
             | Self::Found { .. }
             | Self::Tick

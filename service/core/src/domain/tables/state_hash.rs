@@ -80,6 +80,8 @@ const fn lifecycle(table: Table) -> RowLifecycle {
         | Table::OperatingState
         | Table::Succession
         | Table::RolloutOptions
+        | Table::EtcdNamespace
+        | Table::ZnodeTtl
         | Table::Compacted => RowLifecycle::Changes,
         Table::Holder
         | Table::Queue

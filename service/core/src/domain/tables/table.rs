@@ -129,11 +129,15 @@ pub enum Table {
     Succession = 0x3b,
     /// (namespace, prefix) → the options of the rollout in progress, if it has any.
     RolloutOptions = 0x3c,
+    /// One row: the namespace that the members serve to etcd clients.
+    EtcdNamespace = 0x3d,
+    /// (namespace, parent, name) → the lifetime of a znode that has a TTL.
+    ZnodeTtl = 0x3e,
 }
 
 impl Table {
     /// All tables, in the order of their numbers.
-    pub const ALL: [Self; 60] = [
+    pub const ALL: [Self; 62] = [
         Self::Meta,
         Self::Namespace,
         Self::Session,
@@ -194,6 +198,8 @@ impl Table {
         Self::OperatingState,
         Self::Succession,
         Self::RolloutOptions,
+        Self::EtcdNamespace,
+        Self::ZnodeTtl,
     ];
 
     /// The table's number on disk.

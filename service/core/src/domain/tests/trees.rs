@@ -214,3 +214,56 @@ fn an_ephemeral_znode_changes_a_known_number_of_rows_with_its_name() {
     }
     assert_eq!(counts.iter().max(), Some(&KEY_ROWS_MAX), "{counts:?}");
 }
+
+fn create_ttl(path: &str, ttl_ms: i64) -> ZnodeOp {
+    ZnodeOp::CreateTtl {
+        path: path.to_owned(),
+        data: None,
+        acl: Acl::world(Acl::ALL),
+        is_sequential: false,
+        ttl_ms,
+    }
+}
+
+/// Returns whether a znode is left after all that is due at a time has been deleted.
+fn exists_at(store: &mut CheckedStore, now: u64, path: &str) -> bool {
+    while store.view().tree_with_due_containers(LogTime::from_ms(now)).unwrap().is_some() {
+        store.at(now).apply_all([command(TreeAction::DeleteContainers)]);
+    }
+    children(store, path).is_ok()
+}
+
+#[test]
+fn a_ttl_node_is_deleted_once_it_has_no_children_and_was_not_written_for_its_ttl() {
+    let mut store = connected();
+    store.at(1_000).apply_all([write([create_ttl("/a", 5_000), create_ttl("/b", 5_000), create("/b/c", 0)])]);
+    store.at(4_000).apply_all([write([ZnodeOp::SetData { path: "/a".to_owned(), data: None, version: -1 }])]);
+    assert!(exists_at(&mut store, 8_999, "/a"));
+    assert!(!exists_at(&mut store, 9_000, "/a"));
+    assert!(exists_at(&mut store, 20_000, "/b"));
+    store.at(20_000).apply_all([write([delete("/b/c")])]);
+    assert!(!exists_at(&mut store, 20_000, "/b"));
+
+    store.apply_all([write([create_ttl("/c", 1)]), write([delete("/c"), create("/c", 0)])]);
+    assert!(exists_at(&mut store, 99_000, "/c"));
+}
+
+#[test]
+fn a_container_ends_with_a_last_child_that_expires() {
+    let mut store = connected();
+    let ops = [create("/a", flags::CONTAINER), create("/a/b", 0), delete("/a/b"), create_ttl("/a/b", 5_000)];
+    store.at(1_000).apply_all([write(ops)]);
+    assert!(exists_at(&mut store, 5_999, "/a/b"));
+    assert!(!exists_at(&mut store, 6_000, "/a"));
+}
+
+#[test]
+fn only_one_tree_has_sessions() {
+    let mut store = connected();
+    let namespace = crate::NamespaceName::new("other").unwrap();
+    let other = |action| Command::Tree(TreeCommand { namespace: namespace.clone(), unix_ms: 0, action });
+    // The TTL raises the level.
+    store.apply_all([write([create_ttl("/a", 1)]), other(TreeAction::Create)]);
+    assert_eq!(store.refusal(other(CONNECT)), Rejection::Tree(TreeRejection::OtherTreeInUse));
+    store.apply_all([Command::EndSession { id: SessionId::zookeeper(3) }, other(CONNECT)]);
+}

@@ -15,7 +15,7 @@ use crate::domain::entry::Entry;
 use crate::domain::keys::prefix::PlanError;
 use crate::domain::tables::key::{self, KeyRange, KeyReader};
 use crate::domain::tables::{overlay::Overlay, record};
-use crate::domain::{Change, Fault, Rejection, Success, Table, Tables};
+use crate::domain::{Change, Fault, Level, Rejection, Success, Table, Tables};
 use crate::limits::PAGE_ROWS_MAX;
 use crate::znode::{Acl, Code, Stat};
 use crate::{NamespaceName, Revision, SessionId};
@@ -55,6 +55,12 @@ impl<'a, T: Tables> Entry<'_, 'a, T> {
             TreeAction::DeleteContainers => self.delete_containers(namespace, &mut tree)?,
             // The order of the arms matters: an unfinished import blocks all actions below.
             _ if tree.import.is_some() => return Err(TreeRejection::Importing.into()),
+            TreeAction::Connect { .. } | TreeAction::Open { .. }
+                if self.meta.level >= Level::TTL_NODES
+                    && self.view().other_tree_in_use(namespace)?.is_some() =>
+            {
+                return Err(TreeRejection::OtherTreeInUse.into());
+            }
             TreeAction::Connect { timeout_ms, password_hash } => {
                 let session = zxid(self.meta.revision.next());
                 self.grant_lease(&SessionId::zookeeper(session), *timeout_ms)??;
@@ -184,7 +190,7 @@ impl<'a, T: Tables> Entry<'_, 'a, T> {
             // The index row may be outdated: the container can have had children since. It then moves or is dropped.
             container.indexed = container.expires;
             if container.expires.is_some_and(|expires| expires <= now) {
-                draft.remove(path)?;
+                draft.expire(path)?;
             }
         }
         self.write_tree(namespace, draft.finish()?).map(|()| Success::Done)
@@ -197,6 +203,10 @@ impl<'a, T: Tables> Entry<'_, 'a, T> {
         self.meta.revision = self.meta.revision.max(revision);
         for change in keys {
             self.make_change(namespace, change, &mut Some(revision))?;
+        }
+
+        for (path, node) in nodes.iter().filter(|(_, node)| node.stored_ttl != node.ttl) {
+            self.set_row(Table::ZnodeTtl, znode_key(namespace, path), node.ttl)?;
         }
 
         let mut toggled: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();

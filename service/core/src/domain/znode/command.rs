@@ -46,7 +46,7 @@ pub enum TreeAction {
         identities: Vec<Identity>,
         requests: Vec<Vec<ZnodeOp>>,
     },
-    /// Deletes some of the containers that have been empty for long enough.
+    /// Deletes some of the containers and TTL nodes that are due.
     DeleteContainers,
     Import(ImportStep),
     /// Like [`Self::Connect`], for a client that needed the id of its session before it could present its token.
@@ -91,6 +91,7 @@ pub enum ZnodeOp {
     SetData { path: String, data: Option<Bytes>, version: i32 },
     SetAcl { path: String, acl: Vec<Acl>, version: i32 },
     Check { path: String, version: i32 },
+    CreateTtl { path: String, data: Option<Bytes>, acl: Vec<Acl>, is_sequential: bool, ttl_ms: i64 },
 }
 
 /// A step of the import of another server's znodes.
@@ -165,12 +166,15 @@ pub enum TreeRejection {
     ZxidTooHigh,
     #[error("cannot import the znode {path:?}: ZooKeeper error {}", code.0)]
     InvalidZnode { path: String, code: Code },
+    #[error("the tree in another namespace still has sessions, which may hold the same locks")]
+    OtherTreeInUse,
 }
 
 impl ZnodeOp {
     #[must_use]
     pub fn path(&self) -> &str {
         let (Self::Create { path, .. }
+        | Self::CreateTtl { path, .. }
         | Self::Delete { path, .. }
         | Self::SetData { path, .. }
         | Self::SetAcl { path, .. }
@@ -178,21 +182,40 @@ impl ZnodeOp {
         path
     }
 
+    /// Returns the data that it writes.
+    #[must_use]
+    pub const fn data(&self) -> Option<&Bytes> {
+        match self {
+            Self::Create { data, .. } | Self::CreateTtl { data, .. } | Self::SetData { data, .. } => {
+                data.as_ref()
+            }
+            Self::Delete { .. } | Self::SetAcl { .. } | Self::Check { .. } => None,
+        }
+    }
+
+    /// Returns the ACL that it sets.
+    #[must_use]
+    pub fn acl(&self) -> &[Acl] {
+        match self {
+            Self::Create { acl, .. } | Self::CreateTtl { acl, .. } | Self::SetAcl { acl, .. } => acl,
+            Self::Delete { .. } | Self::SetData { .. } | Self::Check { .. } => &[],
+        }
+    }
+
     /// Returns whether it sets an ACL that names a certificate.
     #[must_use]
     pub fn names_certificate(&self) -> bool {
-        matches!(self, Self::Create { acl, .. } | Self::SetAcl { acl, .. } if names_certificate(acl))
+        names_certificate(self.acl())
+    }
+
+    /// Returns whether it creates a TTL node.
+    #[must_use]
+    pub const fn has_ttl(&self) -> bool {
+        matches!(self, Self::CreateTtl { .. })
     }
 
     fn bytes(&self) -> usize {
-        let size = |data: &Option<Bytes>| data.as_ref().map_or(0, Bytes::len);
-        self.path().len()
-            + match self {
-                Self::Create { data, acl, .. } => size(data) + Acl::bytes(acl),
-                Self::SetData { data, .. } => size(data),
-                Self::SetAcl { acl, .. } => Acl::bytes(acl),
-                Self::Delete { .. } | Self::Check { .. } => 0,
-            }
+        self.path().len() + self.data().map_or(0, Bytes::len) + Acl::bytes(self.acl())
     }
 }
 
@@ -202,6 +225,9 @@ fn names_certificate(acl: &[Acl]) -> bool {
 
 impl TreeCommand {
     pub(crate) fn level(&self) -> Level {
+        if self.ops().any(ZnodeOp::has_ttl) {
+            return Level::TTL_NODES;
+        }
         let is_newer = match &self.action {
             TreeAction::Open { .. } | TreeAction::Identify { .. } => true,
             TreeAction::Write { identities, .. } => {

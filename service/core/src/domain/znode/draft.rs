@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use super::rows::{CONFIG, Container, SYSTEM, Tree, Znode, is_valid_path, parent_and_name};
+use super::rows::{CONFIG, Container, SYSTEM, Tree, Ttl, Znode, is_valid_path, parent_and_name, znode_key};
 use super::{OpError, ZnodeAccess, ZnodeEvent, ZnodeOp, require, zxid};
 use crate::domain::etcd::CONTENT_TYPE;
 use crate::domain::key_write::KeyChange;
@@ -24,9 +24,8 @@ pub(super) const CHILD_LIST_BYTES_MAX: usize = 8 << 10;
 const TOUCHED_BYTES_MAX: usize = 32 << 20;
 /// The expected version that matches every version.
 pub(super) const ANY_VERSION: i32 = -1;
-/// The create modes with a TTL, which are not supported.
-const MODE_TTL: i32 = 5;
-const MODE_SEQUENTIAL_TTL: i32 = 6;
+/// The longest TTL that ZooKeeper accepts.
+const TTL_MS_MAX: u64 = 1_099_511_627_775;
 /// The digits of the number that a sequential znode's name ends with.
 const SEQUENCE_DIGITS: usize = 10;
 
@@ -35,6 +34,8 @@ const SEQUENCE_DIGITS: usize = 10;
 pub(super) struct DraftNode {
     pub(super) stored: Option<Znode>,
     pub(super) now: Option<Znode>,
+    pub(super) stored_ttl: Option<Ttl>,
+    pub(super) ttl: Option<Ttl>,
     /// The data, if it was written.
     data: Option<Bytes>,
 }
@@ -100,7 +101,14 @@ impl<'a, T: Tables> Draft<'a, T> {
             let stored = self.view.znode(self.namespace, path)?;
             let size = |node: &Znode| Acl::bytes(&node.acl) + node.name_bytes.min(CHILD_LIST_BYTES_MAX);
             self.touched_bytes += path.len() + stored.as_ref().map_or(0, size);
-            self.nodes.insert(path.to_owned(), DraftNode { now: stored.clone(), stored, data: None });
+            let is_container = stored.as_ref().is_some_and(|node| node.container.is_some());
+            let ttl = if is_container && self.level >= Level::TTL_NODES {
+                record::read(self.view.tables(), Table::ZnodeTtl, &znode_key(self.namespace, path))?
+            } else {
+                None
+            };
+            let node = DraftNode { now: stored.clone(), stored, stored_ttl: ttl, ttl, data: None };
+            self.nodes.insert(path.to_owned(), node);
         }
         Ok(self.nodes.get_mut(path).expect("it was inserted"))
     }
@@ -141,6 +149,14 @@ impl<'a, T: Tables> Draft<'a, T> {
             ZnodeOp::Create { path, data, acl, flags } => {
                 return self.create(path, data.as_ref(), acl, *flags, access);
             }
+            ZnodeOp::CreateTtl { path, data, acl, is_sequential, ttl_ms } => {
+                let ms = u64::try_from(*ttl_ms).ok().filter(|ms| (1..=TTL_MS_MAX).contains(ms));
+                let ms = ms.ok_or(Code::BAD_ARGUMENTS)?;
+                let mode = if *is_sequential { flags::SEQUENTIAL } else { 0 };
+                let (path, stat) = self.create(path, data.as_ref(), acl, mode, access)?;
+                self.restart_ttl(&path, ms)?;
+                return Ok((path, stat));
+            }
             ZnodeOp::Delete { path, version } => {
                 require(!SYSTEM.contains(&&**path) && !path.contains('\0'), Code::BAD_ARGUMENTS)?;
                 let (parent, _) = parent_and_name(path).ok_or(Code::BAD_ARGUMENTS)?;
@@ -158,6 +174,9 @@ impl<'a, T: Tables> Draft<'a, T> {
                 check_version(*version, stat.version)?;
                 *stat = Stat { mzxid, mtime, version: next_version(stat.version), ..*stat };
                 self.emit(EventKind::DataChanged, path)?;
+                if let Some(ttl) = self.load(path)?.ttl {
+                    self.restart_ttl(path, ttl.ms)?;
+                }
                 self.write_data(path, data.as_ref())?
             }
             ZnodeOp::SetAcl { path, acl, version } => {
@@ -185,7 +204,7 @@ impl<'a, T: Tables> Draft<'a, T> {
         mode: i32,
         access: &ZnodeAccess,
     ) -> Result<(String, Stat), OpError> {
-        require(!matches!(mode, MODE_TTL | MODE_SEQUENTIAL_TTL), Code::UNIMPLEMENTED)?;
+        require(!matches!(mode, flags::TTL | flags::SEQUENTIAL_TTL), Code::UNIMPLEMENTED)?;
         require(
             (0..=flags::CONTAINER).contains(&mode) && path.contains('/') && !path.contains('\0'),
             Code::BAD_ARGUMENTS,
@@ -225,6 +244,17 @@ impl<'a, T: Tables> Draft<'a, T> {
         Ok((path, stat))
     }
 
+    fn restart_ttl(&mut self, path: &str, ms: u64) -> Result<(), Fault> {
+        let until = self.time.after_ms(ms);
+        self.load(path)?.ttl = Some(Ttl { ms, until });
+        let node = self.known(path)?;
+        let container = node.container.get_or_insert_default();
+        if node.stat.num_children == 0 {
+            container.expire_at(until);
+        }
+        Ok(())
+    }
+
     /// One entry deletes all of a session's znodes, so it may have fewer large ones.
     fn count_ephemeral(&mut self, session: i64, bytes: usize) -> Result<(), OpError> {
         let row = key::session(&SessionId::zookeeper(session));
@@ -257,18 +287,33 @@ impl<'a, T: Tables> Draft<'a, T> {
 
     /// Deletes a znode that has no children.
     pub(super) fn remove(&mut self, path: &str) -> Result<(), Fault> {
+        self.remove_leaving_parent(path, CONTAINER_MS)
+    }
+
+    /// Deletes a container or a TTL node that is due. Recipes keep a container alive by a child with a TTL, so that container has
+    /// no further time.
+    pub(super) fn expire(&mut self, path: &str) -> Result<(), Fault> {
+        let parent_ms = if self.load(path)?.ttl.is_some() { 0 } else { CONTAINER_MS };
+        self.remove_leaving_parent(path, parent_ms)
+    }
+
+    /// If the parent is a container that is empty now, it stays for `parent_ms`.
+    fn remove_leaving_parent(&mut self, path: &str, parent_ms: u64) -> Result<(), Fault> {
         let (parent_path, name) = parent_and_name(path).unwrap_or_default();
         // The event takes the znode's ACL, so it is emitted while the znode exists.
         self.emit(EventKind::Deleted, path)?;
-        self.load(path)?.now = None;
+        let node = self.load(path)?;
+        node.now = None;
+        node.ttl = None;
         let pzxid = zxid(self.revision);
-        let expires = Some(self.time.after_ms(CONTAINER_MS));
+        let now = self.time;
+        let expires = self.load(parent_path)?.ttl.map_or(now.after_ms(parent_ms), |ttl| ttl.until.max(now));
         let parent = self.known(parent_path)?;
         parent.count_children(0, -1);
         parent.name_bytes -= name.len() + 1;
         parent.stat.pzxid = pzxid;
         if let Some(container) = parent.container.as_mut().filter(|_| parent.stat.num_children == 0) {
-            *container = Container { expires, indexed: container.indexed.or(expires) };
+            container.expire_at(expires);
         }
         self.emit(EventKind::ChildrenChanged, parent_path)
     }

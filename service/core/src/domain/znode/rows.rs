@@ -37,11 +37,28 @@ pub(crate) struct Znode {
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Container {
-    /// When it may be deleted, if it has lost its last child.
+    /// When it may be deleted, if it has lost its last child, or has a [`Ttl`] and no child.
     pub(crate) expires: Option<LogTime>,
     /// The time of its row in [`Table::DueContainer`]. That row stays until it is due, because the parent of a lock becomes
     /// empty all the time. Invariant: at most `expires`.
     pub(crate) indexed: Option<LogTime>,
+}
+
+impl Container {
+    /// Sets the time of its deletion.
+    pub(super) fn expire_at(&mut self, time: LogTime) {
+        self.expires = Some(time);
+        self.indexed = Some(self.indexed.map_or(time, |indexed| indexed.min(time)));
+    }
+}
+
+/// The lifetime of a TTL node. Such a znode is a [`Container`] that is deleted once it has no children and has not been written
+/// for that long.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Ttl {
+    pub(super) ms: u64,
+    /// The end of the TTL since the last write.
+    pub(crate) until: LogTime,
 }
 
 /// The part of a ZooKeeper session that other sessions lack.

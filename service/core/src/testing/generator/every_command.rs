@@ -75,6 +75,7 @@ generators! {
     Command::Etcd(EtcdCommand::RevokeLease { .. }) => 1, Generator::revoke_lease;
     Command::Etcd(EtcdCommand::Compact { .. }) => 1, Generator::etcd_compact;
     Command::Etcd(EtcdCommand::Advertise { .. }) => 1, Generator::advertise;
+    Command::Etcd(EtcdCommand::Serve { .. }) => 1, |g| Command::Etcd(EtcdCommand::Serve { namespace: g.namespace() });
     Command::History(HistoryCommand::SetRetention { .. }) => 1, Generator::set_retention;
     Command::History(HistoryCommand::Trim(_)) => 4, Generator::trim;
     Command::History(HistoryCommand::Convert { .. }) => 4, |g| Command::History(HistoryCommand::Convert { rows: g.random.below(30) });

@@ -99,7 +99,11 @@ impl Generator {
             permissions: Acl::ALL,
             identity: Identity::new(["auth", "world"][self.random.index(2)], "anyone"),
         }];
-        match self.random.below(12) {
+        match self.random.below(14) {
+            12.. => {
+                let ttl_ms = [0, 1, 2_000, 40_000][self.random.index(4)];
+                ZnodeOp::CreateTtl { path, data, acl, is_sequential: self.random.percent(20), ttl_ms }
+            }
             0..5 => {
                 ZnodeOp::Create { path, data, acl, flags: [0, 0, 1, 2, 3, 4, 4, 4][self.random.index(8)] }
             }

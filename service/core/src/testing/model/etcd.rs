@@ -48,6 +48,16 @@ impl Model {
                 Ok(Success::Compacted { rows: 0, compacted_revision: self.compacted, more: false })
             }
             EtcdCommand::Advertise { .. } => Ok(Success::Ticked),
+            EtcdCommand::Serve { namespace } => {
+                let items = self
+                    .etcd_namespace
+                    .iter()
+                    .flat_map(|served| self.config_list_at(served, "", self.revision));
+                if items.filter_map(|(_, item)| item.session?.as_lease()).count() == 0 {
+                    self.etcd_namespace = Some(namespace.clone());
+                }
+                Ok(Success::Ticked)
+            }
         }
     }
 
@@ -57,6 +67,9 @@ impl Model {
 
     fn etcd_txn(&mut self, namespace: &NamespaceName, txn: &EtcdTxn, events: &mut Vec<Event>) -> Outcome {
         self.check_namespace(namespace)?;
+        if self.etcd_namespace.as_ref().is_some_and(|served| served != namespace) {
+            return Err(Rejection::NamespaceNotFound);
+        }
         let items: Items = self.config_list_at(namespace, "", self.revision).into_iter().collect();
         let mut outcome = EtcdOutcome { before: self.revision, ..EtcdOutcome::default() };
         let ops = path(&items, txn, &mut outcome.branches);

@@ -256,6 +256,7 @@ pub struct Model {
     serves_etcd: bool,
     /// The oldest revision at which etcd clients may read each namespace.
     etcd_floors: BTreeMap<NamespaceName, Revision>,
+    etcd_namespace: Option<NamespaceName>,
     /// The claims that a wait has named, by the revision that queued it.
     holding: BTreeMap<Revision, Option<BTreeSet<ClaimId>>>,
     /// The claims that the running command names.

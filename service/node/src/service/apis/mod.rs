@@ -1,6 +1,6 @@
 //! Whether the etcd and ZooKeeper ports can serve clients. Their clients rarely show a reason, so the log and the health do.
 
-mod former;
+mod etcd_namespace;
 mod settings;
 
 use std::collections::BTreeMap;

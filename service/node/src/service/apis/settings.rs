@@ -1,8 +1,8 @@
 //! Compares the flags that must be the same on all members.
 //!
 //! Two members that serve different namespaces would each grant the same lock, so a node serves an API only once it has compared
-//! that flag. Other differences make requests fail on some members, and are only reported. The flags are not replicated,
-//! because a new command would raise the cluster level at an upgrade.
+//! that flag. Other differences make requests fail on some members, and are only reported. From cluster level 6 on, apply
+//! also refuses a second namespace, which covers the members that cannot reach each other.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -221,8 +221,11 @@ impl Service {
                 let name = &members[&node].name;
                 format!("the member {name} has {} {namespace}; give all members the same", api.flag())
             });
-            if api == Api::Etcd && refusal.is_none() && !own.serves(api) {
-                refusal = self.leave_former_namespace().await.err();
+            if api == Api::Etcd && refusal.is_none() {
+                let serves_it =
+                    |other: &Settings| other.serves(api) && other.namespace(api) == own.namespace(api);
+                let is_served = self.apis.0.borrow().members.values().any(serves_it);
+                refusal = self.take_etcd_namespace(is_served).await.err();
             }
             let ends_sessions = api == Api::Zookeeper && refusal.is_some();
             self.apis.0.send_modify(|known| drop(known.agreements.insert(api, refusal.map_or(Ok(()), Err))));

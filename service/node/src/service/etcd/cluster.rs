@@ -26,6 +26,8 @@ pub struct EtcdStatus {
     pub applied_index: u64,
     /// The size of this node's state on disk.
     pub state_bytes: u64,
+    /// The free space of its disk.
+    pub free_bytes: u64,
     /// Whether this node has no disk space for new data.
     pub is_full: bool,
     /// The revision of the last compaction by an etcd client.
@@ -105,6 +107,7 @@ impl Service {
                 committed_index: status.committed_index.unwrap_or(0),
                 applied_index: status.applied_index.unwrap_or(0),
                 state_bytes: self.raft.databases().1.size(),
+                free_bytes: self.data.space().free_bytes,
                 is_full: self.raft.is_full(),
                 floor: state.view.etcd_floor(namespace)?,
                 members: members.collect(),
@@ -126,12 +129,12 @@ impl Service {
             self.wait_for_leadership(|status| status.leader.is_some()).await;
             let advertising = async {
                 self.adopt_etcd_defaults().await?;
-                self.propose_own(&write).await
+                self.reach(self.propose_own(&write).await?.revision).await
             };
             match Box::pin(advertising).await {
-                Ok(Revised { revision, .. }) => {
+                Ok(()) => {
                     self.set_setup_failure(Api::Etcd, None);
-                    return self.etcd_writes.record_start(revision);
+                    return self.has_caught_up.store(true, Ordering::SeqCst);
                 }
                 Err(ServiceError::Cluster(_, why)) => self.set_setup_failure(Api::Etcd, Some(why)),
                 Err(ServiceError::Unsupported) => {

@@ -3,23 +3,23 @@
 mod cluster;
 mod leases;
 mod locks;
-mod own_writes;
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use holdfast_core::access::{Requester, authorize};
 use holdfast_core::domain::{
-    Command, EtcdCommand, EtcdOutcome, EtcdResult, EtcdTxn, ReadBudget, Rejection, Success, Tables, View,
+    Command, EtcdCommand, EtcdOp, EtcdOutcome, EtcdRange, EtcdResult, EtcdTxn, RangeResult, ReadBudget,
+    Rejection, Success, Tables, View,
 };
 use holdfast_core::{NamespaceName, Revision};
+use holdfast_runtime::seeded_bugs::{self, SeededBug};
 
 pub use self::cluster::{EtcdMember, EtcdStatus};
 pub use self::leases::{GetLease, LeaseInfo, ListLeases};
 pub use self::locks::ListEtcdLocks;
-pub(crate) use self::own_writes::OwnWrites;
-use self::own_writes::{has_only_plain_puts, result_of_puts};
 use crate::service::request::AccessRequest;
 use crate::service::write::Propose;
 use crate::service::{Api, Caller, Meter, ReadMode, Result, Revised, Service, ServiceError, Share};
@@ -30,6 +30,8 @@ const INLINE_BUDGET: ReadBudget = ReadBudget { keys: 512, bytes: 2 << 20 };
 /// The rows that the result of several operations may examine, besides two for each key of the namespace and each operation at
 /// the top. So it limits only nested transactions.
 const TXN_ROWS_MAX: usize = 1_000_000;
+/// The size at which a page of a streamed range ends.
+const PAGE_BYTES: u64 = 1 << 20;
 /// The interval at which a stream or a wait checks its credential.
 const CREDENTIAL_CHECK_PERIOD: Duration = Duration::from_secs(1);
 
@@ -46,6 +48,8 @@ struct ResultRead {
     txn: EtcdTxn,
     /// `None` if it does not write.
     applied: Option<EtcdOutcome>,
+    /// Whether it is one page of a range.
+    is_page: bool,
 }
 
 impl ResultRead {
@@ -57,7 +61,7 @@ impl ResultRead {
         meter: &Meter,
         budget: ReadBudget,
     ) -> Result<Option<Revised<EtcdResult>>> {
-        let Self { namespace, txn, applied } = self;
+        let Self { namespace, txn, applied, is_page: _ } = self;
         let result = service.read_metered(meter, None, |state| match applied {
             // Apply has authorized it.
             Some(_) => self.read(state.view, &budget),
@@ -74,7 +78,15 @@ impl ResultRead {
     }
 
     fn read(&self, view: &View<'_, impl Tables>, budget: &ReadBudget) -> Result<Option<Revised<EtcdResult>>> {
-        match view.etcd_result(&self.namespace, &self.txn, self.applied.as_ref(), ReadBudget { ..*budget })? {
+        let Self { namespace, txn, applied, is_page } = self;
+        let page_bytes = is_page.then_some(PAGE_BYTES);
+        match view.etcd_result_or_page(
+            namespace,
+            txn,
+            applied.as_ref(),
+            ReadBudget { ..*budget },
+            page_bytes,
+        )? {
             Ok((revision, value)) => Ok(Some(Revised { value, revision })),
             Err(Rejection::EtcdTooLarge(_)) => Ok(None),
             Err(rejection) => Err(rejection.into()),
@@ -114,6 +126,10 @@ impl ResultRead {
     }
 }
 
+fn has_only_plain_puts(txn: &EtcdTxn) -> bool {
+    txn.success.iter().chain(&txn.failure).all(|op| matches!(op, EtcdOp::Put(put) if !put.prev_kv))
+}
+
 fn with_size(result: Revised<EtcdResult>) -> (Revised<EtcdResult>, usize) {
     let bytes = result.value.memory_bytes();
     (result, bytes)
@@ -133,19 +149,9 @@ impl Service {
             if !txn.is_read_only() && has_only_plain_puts(&txn) {
                 return self.etcd_puts(caller, namespace.clone(), txn).await;
             }
-            let mut read = ResultRead { namespace: namespace.clone(), txn, applied: None };
+            let mut read = ResultRead { namespace: namespace.clone(), txn, applied: None, is_page: false };
             if read.txn.is_read_only() {
-                let read = Arc::new(read);
-                let audited = self.begin(caller, AccessRequest::EtcdRead(namespace, &read.txn));
-                let result = async {
-                    if mode == ReadMode::Linearizable {
-                        self.apply_committed(caller).await?;
-                    } else {
-                        self.apply_own_writes(caller).await?;
-                    }
-                    self.etcd_result(caller, &read).await
-                };
-                return audited.finish(result.await);
+                return self.etcd_read(caller, read, mode).await;
             }
             let command = EtcdCommand::Txn { namespace: namespace.clone(), txn: read.txn.clone() };
             let outcome = self.etcd_write(caller, command).await?.value;
@@ -158,7 +164,62 @@ impl Service {
         })
     }
 
-    /// Executes a transaction of plain puts, and returns before this node has applied it.
+    /// Reads one page of a range in the order of the keys. The result has no count.
+    ///
+    /// Only the first page has a `mode`, and is audited. The others name a revision that this node has applied.
+    pub async fn etcd_page(
+        &self,
+        caller: &Caller,
+        namespace: &NamespaceName,
+        range: EtcdRange,
+        mode: Option<ReadMode>,
+    ) -> Result<Revised<RangeResult>> {
+        self.check_agreement(Api::Etcd).await?;
+        let is_page = !range.count_only;
+        let txn = EtcdTxn::of(EtcdOp::Range(range));
+        let read = ResultRead { namespace: namespace.clone(), txn, applied: None, is_page };
+        let Revised { value, revision } = match mode {
+            Some(mode) => self.etcd_read(caller, read, mode).await?,
+            None => self.etcd_result(caller, &Arc::new(read)).await?,
+        };
+        if let EtcdResult::Txn(_, mut results) = value
+            && let Some(EtcdResult::Range(_, value)) = results.pop()
+        {
+            return Ok(Revised { value, revision });
+        }
+        unreachable!("a transaction has one result for each operation")
+    }
+
+    async fn etcd_read(
+        &self,
+        caller: &Caller,
+        read: ResultRead,
+        mode: ReadMode,
+    ) -> Result<Revised<EtcdResult>> {
+        let read = Arc::new(read);
+        let audited = self.begin(caller, AccessRequest::EtcdRead(&read.namespace, &read.txn));
+        let result = async {
+            if mode == ReadMode::Linearizable {
+                self.apply_committed(caller).await?;
+            } else {
+                self.apply_earlier_writes(caller).await?;
+            }
+            self.etcd_result(caller, &read).await
+        };
+        audited.finish(result.await)
+    }
+
+    /// Waits until this node has applied the writes that it acknowledged before its start. Its state is not synced, and clients of
+    /// etcd expect that a node's own reads are never behind those writes.
+    async fn apply_earlier_writes(&self, caller: &Caller) -> Result<()> {
+        // A standby has never acknowledged a write.
+        if self.has_caught_up.load(Ordering::SeqCst) || self.raft.is_standby() {
+            return Ok(());
+        }
+        Box::pin(self.apply_committed(caller)).await
+    }
+
+    /// Executes a transaction of plain puts, whose result follows from its outcome alone.
     async fn etcd_puts(
         &self,
         caller: &Caller,
@@ -167,11 +228,17 @@ impl Service {
     ) -> Result<Revised<EtcdResult>> {
         let success = txn.success.len();
         let failure = txn.failure.len();
-        let write = Propose::new(Command::Etcd(EtcdCommand::Txn { namespace, txn }), None);
-        let outcome = self.write(caller, write).await?.value;
+        let command = EtcdCommand::Txn { namespace, txn };
+        let written = if seeded_bugs::active(SeededBug::EtcdResponseBeforeApply) {
+            Box::pin(self.write(caller, Propose::new(Command::Etcd(command), None))).await
+        } else {
+            self.etcd_write(caller, command).await
+        };
+        let outcome = written?.value;
         let Success::EtcdTxn(outcome) = outcome else { return Err(ServiceError::unexpected(&outcome)) };
-        self.etcd_writes.record(outcome.revision);
-        Ok(Revised { value: result_of_puts(&outcome, success, failure), revision: outcome.revision })
+        let succeeded = outcome.branches == [true];
+        let puts = vec![EtcdResult::Put(outcome.revision, None); if succeeded { success } else { failure }];
+        Ok(Revised { value: EtcdResult::Txn(succeeded, puts), revision: outcome.revision })
     }
 
     /// Reads a result once the node has memory for it.
@@ -267,7 +334,7 @@ impl Service {
             self.check(caller, &AccessRequest::EtcdWatch(watch), false).await?;
         }
         self.check_agreement(Api::Etcd).await?;
-        self.apply_own_writes(caller).await?;
+        self.apply_earlier_writes(caller).await?;
         let (permit, share) = self.admit_watch(caller)?;
         let budget = Arc::clone(&caller.permit);
         let service = Arc::clone(self);

@@ -23,8 +23,9 @@ use crate::service::{Api, Caller, Query, Result, Revised, Service, ServiceError}
 
 /// The pause between two attempts to create the tree.
 const CREATE_PAUSE: Duration = Duration::from_millis(250);
-/// The interval at which the leader looks for empty containers.
-const CONTAINER_PERIOD: Duration = Duration::from_secs(1);
+/// The interval at which the leader looks for containers and TTL nodes that are due, and that of a node without the API.
+const CONTAINER_PERIOD: Duration = Duration::from_millis(200);
+const IDLE_CONTAINER_PERIOD: Duration = Duration::from_secs(1);
 /// The flags with which lock recipes create their znodes.
 const LOCK_FLAGS: i32 = flags::EPHEMERAL | flags::SEQUENTIAL;
 
@@ -157,10 +158,11 @@ impl Service {
         }
     }
 
-    /// Deletes empty containers while this node leads, whether or not it has a listener. Runs for the life of the node.
+    /// Deletes containers and TTL nodes while this node leads, whether or not it has a listener. Runs for the life of the node.
     pub(crate) async fn delete_containers(self: Arc<Self>) {
+        let period = if self.config.zookeeper.is_some() { CONTAINER_PERIOD } else { IDLE_CONTAINER_PERIOD };
         loop {
-            tokio::time::sleep_until(next_tick(CONTAINER_PERIOD)).await;
+            tokio::time::sleep_until(next_tick(period)).await;
             let mut pacer = holdfast_raft::Pacer::new(&self.raft);
             while self.raft.status().leading.is_some()
                 && self.raft.cluster_level() >= Level::HISTORY

@@ -134,10 +134,7 @@ impl TreeSession {
             let mut tokens = self.digests.iter().filter(|own| own.scheme == Identity::TOKEN);
             tokens.any(|token| identity.scheme == "auth" || identity.id == token.id)
         };
-        let needs_level = |op: &ZnodeOp| {
-            op.names_certificate()
-                || matches!(op, ZnodeOp::Create { acl, .. } | ZnodeOp::SetAcl { acl, .. } if acl.iter().any(names_token))
-        };
+        let needs_level = |op: &ZnodeOp| op.names_certificate() || op.acl().iter().any(names_token);
         if self.service.raft.cluster_level() >= Level::HOLDS || requests.iter().flatten().any(needs_level) {
             return self.identities();
         }

@@ -13,8 +13,8 @@ use crate::domain::keys::prefix::{PlanError, split_fault};
 use crate::domain::sessions::session::keys_of;
 use crate::domain::tables::key::{KeyRange, KeyReader};
 use crate::domain::{
-    ConfigItem, EtcdLimit, EtcdOp, EtcdOutcome, EtcdRange, EtcdTxn, Fault, KeySpan, Meta, Rejection, Table,
-    Tables, View, tables::key, tables::record,
+    ConfigItem, EtcdLimit, EtcdOp, EtcdOutcome, EtcdRange, EtcdTxn, Fault, KeySpan, Level, Meta, Rejection,
+    Table, Tables, View, tables::key, tables::record,
 };
 use crate::limits::{ETCD_KEYS_MAX, ETCD_RESPONSE_BYTES_MAX, PAGE_ROWS_MAX};
 use crate::{ConfigKey, NamespaceName, NodeId, Revision, SessionId};
@@ -152,6 +152,8 @@ struct ResultReader<'r, T: Tables> {
     branches: std::slice::Iter<'r, bool>,
     deleted: std::slice::Iter<'r, u64>,
     budget: ReadBudget,
+    /// If the result is a page: the size at which it ends. Its keys beyond the limit are not counted then.
+    page_bytes: Option<u64>,
     /// The large values that were read, if several operations may return them.
     values: Option<BTreeMap<(Revision, ConfigKey), Bytes>>,
 }
@@ -211,7 +213,20 @@ impl<T: Tables> View<'_, T> {
         namespace: &NamespaceName,
         txn: &EtcdTxn,
         applied: Option<&EtcdOutcome>,
+        budget: ReadBudget,
+    ) -> Result<Result<(Revision, EtcdResult), Rejection>, Fault> {
+        self.etcd_result_or_page(namespace, txn, applied, budget, None)
+    }
+
+    /// Like [`Self::etcd_result`]. With `page_bytes`, a range in the order of the keys returns items up to that size, or only its
+    /// first one, and has no valid count. Its work then depends on its limit, and not on the keys that follow.
+    pub fn etcd_result_or_page(
+        &self,
+        namespace: &NamespaceName,
+        txn: &EtcdTxn,
+        applied: Option<&EtcdOutcome>,
         mut budget: ReadBudget,
+        page_bytes: Option<u64>,
     ) -> Result<Result<(Revision, EtcdResult), Rejection>, Fault> {
         let meta = &self.meta()?;
         let read = || {
@@ -238,6 +253,7 @@ impl<T: Tables> View<'_, T> {
                 branches,
                 deleted,
                 budget,
+                page_bytes,
                 values,
             };
             let mut now = Moment { after: outcome.revision, ..Moment::at(outcome.before) };
@@ -263,6 +279,29 @@ impl<T: Tables> View<'_, T> {
     /// Returns the revision of the last compaction by an etcd client.
     pub fn etcd_floor(&self, namespace: &NamespaceName) -> Result<Option<Revision>, Fault> {
         record::read(self.tables(), Table::EtcdFloor, &key::namespace(namespace))
+    }
+
+    /// Returns the namespace that etcd clients write, if the cluster has recorded one.
+    pub fn etcd_namespace(&self) -> Result<Option<NamespaceName>, Fault> {
+        if self.current_meta()?.level < Level::TTL_NODES {
+            return Ok(None);
+        }
+        record::read(self.tables(), Table::EtcdNamespace, &[])
+    }
+
+    /// Returns a lease that has keys in a wanted namespace, with that namespace.
+    pub fn lease_with_keys_in(
+        &self,
+        is_wanted: impl Fn(&NamespaceName) -> bool,
+    ) -> Result<Option<(SessionId, NamespaceName)>, Fault> {
+        for lease in self.leases()? {
+            if let Some((namespace, _)) =
+                self.session_keys(&lease)?.into_iter().find(|(name, _)| is_wanted(name))
+            {
+                return Ok(Some((lease, namespace)));
+            }
+        }
+        Ok(None)
     }
 
     /// Returns the URLs at which members serve etcd clients.

@@ -3,6 +3,7 @@
 //! The current keys, corrected by the store's changes since the revision, suit a large range or a recent revision. A search
 //! of each key's versions suits a small range. Neither size is known, so both are tried with growing limits.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
@@ -56,6 +57,8 @@ impl<T: Tables> ResultReader<'_, T> {
         // The values of a short list are probably cached.
         let is_long = selection.items.len() >= LONG_LIST_ITEMS && self.meta.has_version_log();
         let mut ahead = (is_long && self.values.is_none()).then(ReadAhead::default);
+        let mut page_left = self.page_bytes.unwrap_or(u64::MAX);
+        let mut taken = 0;
         for item in &mut selection.items {
             if item.value.is_empty() && (by_value || !range.keys_only) {
                 let found = ahead
@@ -66,16 +69,23 @@ impl<T: Tables> ResultReader<'_, T> {
                     Some(ConfigVersion::Deleted { .. }) | None => self.value(item)?,
                 };
             }
-            self.budget.take_bytes(item_bytes(&item.key) + item.value.len() as u64)?;
+            let bytes = item_bytes(&item.key) + item.value.len() as u64;
+            if page_left < bytes && taken > 0 {
+                break;
+            }
+            self.budget.take_bytes(bytes)?;
+            page_left = page_left.saturating_sub(bytes);
+            taken += 1;
         }
+        selection.items.truncate(taken);
         if by_value {
             selection.cut();
             selection.items.iter_mut().filter(|_| range.keys_only).for_each(|item| item.value = Bytes::new());
         }
         selection.items.shrink_to_fit();
         Ok(RangeResult {
+            more: selection.items.len() < selection.matched,
             items: selection.items,
-            more: selection.limit < selection.matched,
             count: selection.count,
         })
     }
@@ -131,6 +141,7 @@ impl<T: Tables> ResultReader<'_, T> {
     ) -> Result<Selection<'r>, PlanError> {
         let view = self.view;
         let namespace = self.namespace;
+        let is_page = self.page_bytes.is_some();
         let mut selection = Selection::new(range);
         if !range.span.is_single() {
             let mut skipped = changed.keys().map(Vec::as_slice).peekable();
@@ -148,7 +159,7 @@ impl<T: Tables> ResultReader<'_, T> {
                     selection.add(without_value(key, record::open(Table::ConfigHead, row, value)?));
                     self.budget.check_bytes(selection.bytes)?;
                 }
-                Ok::<_, PlanError>(true)
+                Ok::<_, PlanError>(!(is_page && selection.is_full()))
             })?;
         } else if changed.is_empty() {
             view.each_head(namespace, &range.span, &mut self.budget, |key, head, _| {
@@ -156,12 +167,18 @@ impl<T: Tables> ResultReader<'_, T> {
                 Ok(())
             })?;
         }
+        // Each item has a value for a moment, and a page keeps only its first ones.
+        let mut left = if is_page { selection.limit.saturating_add(1) } else { usize::MAX };
         for key in changed.values() {
             let Some(item) = view.item_at(namespace, key, at.revision_of(key), self.created)? else {
                 continue;
             };
-            self.budget.take_bytes(item.value.len() as u64)?;
+            self.budget.take_bytes(if is_page { 0 } else { item.value.len() as u64 })?;
             selection.add(ConfigItem { value: Bytes::new(), ..item });
+            left -= 1;
+            if left == 0 {
+                break;
+            }
         }
         Ok(selection)
     }
@@ -180,6 +197,8 @@ impl<T: Tables> ResultReader<'_, T> {
         let mut cursor = VersionCursor::new(&view, range.span.rows(namespace))?;
         let mut ahead = ReadAhead::default();
         let mut room = if range.keys_only || self.values.is_some() { 0 } else { KEPT_BYTES_MAX };
+        let is_page = self.page_bytes.is_some();
+        let is_complete = Cell::new(false);
         let mut add = |found: Option<ConfigItem>, budget: &ReadBudget| {
             let Some(mut item) = found else { return Ok(()) };
             match room.checked_sub(item.value.len()) {
@@ -187,6 +206,7 @@ impl<T: Tables> ResultReader<'_, T> {
                 None => item.value = Bytes::new(),
             }
             selection.add(item);
+            is_complete.set(is_page && selection.is_full());
             budget.check_bytes(selection.bytes)
         };
         // The steps of a long history. The key after one probably has one too.
@@ -210,8 +230,11 @@ impl<T: Tables> ResultReader<'_, T> {
                 };
                 versions.steps += 1 + bytes / BYTES_PER_STEP;
                 left = left.saturating_sub(steps);
-                Ok::<_, PlanError>(left > 0 && versions.steps < long)
+                Ok::<_, PlanError>(left > 0 && versions.steps < long && !is_complete.get())
             })?;
+            if is_complete.get() {
+                break;
+            }
             if left <= STEPS_PER_SEEK {
                 return Ok(None);
             }
