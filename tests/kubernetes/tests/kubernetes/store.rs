@@ -103,7 +103,7 @@ async fn spec_etcd(kube: &Kube) -> Result<()> {
     .await?;
     cluster.settled().await?;
     let address = kube.kubectl(&["get", "service/inner", "-o", "jsonpath={.spec.clusterIP}"]).await?;
-    let etcd = run(&repository(".ci/tools/get-etcd").to_string_lossy(), &[], "").await?.text()?;
+    let etcd = run(&repository(".ci/tools/get-old-etcd").to_string_lossy(), &[], "").await?.text()?;
     let program = format!("{}ctl", etcd.trim());
     let endpoint = format!("--endpoints={address}:2379");
     let etcdctl = async |args: &[&str]| run(&program, &[args, &[&endpoint]].concat(), "").await?.text();

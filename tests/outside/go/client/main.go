@@ -1,5 +1,7 @@
 // Uses etcd's Go client against the endpoint in its argument. It prints "ready" once it holds a mutex and leads an
 // election, and keeps counting in transactions until its input ends. Then it checks that nothing was lost.
+//
+// With the variable TOKEN, it instead checks how a client logs in to a secured cluster.
 package main
 
 import (
@@ -41,6 +43,11 @@ func increment(ctx context.Context, client *clientv3.Client) error {
 func main() {
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
 	defer cancel()
+	if token := os.Getenv("TOKEN"); token != "" {
+		logIn(ctx, os.Args[1], os.Getenv("CA_FILE"), token)
+		return
+	}
+	useOtherPackages(ctx, os.Args[1])
 	// Version 3.5.0 of the client sends this invalid authority.
 	authority := grpc.WithAuthority("#initially=[" + os.Args[1] + "]")
 	client := must(clientv3.New(clientv3.Config{Endpoints: os.Args[1:], DialOptions: []grpc.DialOption{authority}}))

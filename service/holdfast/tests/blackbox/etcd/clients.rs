@@ -1,6 +1,7 @@
 //! etcd's own tool and client libraries work through a follower.
 
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::process::Stdio;
 
 use anyhow::{Context, Result, ensure};
@@ -12,11 +13,19 @@ use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader, Lines};
 use tokio::process::{Child, ChildStdout, Command};
 
 use super::differential::start_etcd;
-use super::{TIMEOUT, client, follower, get, installed, next, put, start, watch, watching};
+use super::{
+    TIMEOUT, client, follower, get, installed, next, outside_program, put, start, start_enforced, watch,
+    watching,
+};
 
 /// Returns etcdctl with these arguments, which are separated by spaces.
 pub(super) async fn etcdctl(address: SocketAddr, args: &str) -> Result<Command> {
-    let mut command = Command::new(installed(".ci/tools/get-etcd", &[]).await?.with_file_name("etcdctl"));
+    etcdctl_of(".ci/tools/get-etcd", address, args).await
+}
+
+/// Like [`etcdctl`], in the version that a script installs.
+pub(super) async fn etcdctl_of(installer: &str, address: SocketAddr, args: &str) -> Result<Command> {
+    let mut command = Command::new(installed(installer, &[]).await?.with_file_name("etcdctl"));
     command.env_clear().args([
         "--dial-timeout=60s",
         "--command-timeout=60s",
@@ -69,6 +78,17 @@ impl Running {
 #[tokio::test]
 #[ignore = "needs an outside program: make test-ecosystem"]
 async fn etcdctl_reads_writes_locks_elects_and_moves_the_leader() -> Result<()> {
+    use_etcdctl(".ci/tools/get-etcd").await
+}
+
+#[tokio::test]
+#[ignore = "needs an outside program: make test-ecosystem"]
+async fn so_does_an_older_etcdctl() -> Result<()> {
+    use_etcdctl(".ci/tools/get-old-etcd").await
+}
+
+async fn use_etcdctl(installer: &str) -> Result<()> {
+    let etcdctl = async |address, args: &str| etcdctl_of(installer, address, args).await;
     let cluster = start(3).await?;
     let node = follower(&cluster).await?;
     let address = cluster.nodes()[node].etcd_address();
@@ -91,6 +111,7 @@ async fn etcdctl_reads_writes_locks_elects_and_moves_the_leader() -> Result<()> 
         (&format!("compact {first}"), "compacted revision"),
         ("member list", ", started, n2, "),
         ("endpoint health --cluster -w fields", "\"Health\" : true"),
+        ("endpoint status -w table", "3.7.4"),
         ("auth status", "Authentication Status: false"),
         ("lock job -- /bin/echo held", "held\n"),
     ] {
@@ -169,14 +190,27 @@ async fn make_mirror_copies_a_running_etcd_into_an_enforced_cluster() -> Result<
 #[tokio::test]
 #[ignore = "needs an outside program: make test-ecosystem"]
 async fn the_go_client_keeps_its_mutex_election_and_watch_when_the_leader_dies() -> Result<()> {
-    let libraries = installed(".ci/tools/get-etcd", &["--go"]).await?.with_file_name("go");
-    let scratch = Scratch::new()?;
-    let program = scratch.path().join("client");
-    let mut build = Command::new(in_checkout(".ci/tools/get-client-tools"));
-    build.args(["env", "GO111MODULE=off", &format!("GOPATH={}", libraries.display()), "go", "build", "-o"]);
-    build.arg(&program).arg(in_checkout("tests/consumers/etcd_client.go"));
-    output(build, "").await?;
+    for program in ["client", "client-3.6"] {
+        survives_the_leader(outside_program(program).await?).await.context(program)?;
+    }
+    Ok(())
+}
 
+#[tokio::test]
+#[ignore = "needs an outside program: make test-ecosystem"]
+async fn the_go_client_logs_in_with_a_password_or_a_token() -> Result<()> {
+    let cluster = start_enforced(&[]).await?;
+    let token = cluster.token_with_role("app", "user", Some("default")).await?;
+    for program in ["client", "client-3.6"] {
+        let mut command = Command::new(outside_program(program).await?);
+        command.env_clear().env("TOKEN", &token).env("CA_FILE", cluster.security().ca_file());
+        command.arg(cluster.nodes()[0].etcd_address().to_string());
+        output(command, "").await?;
+    }
+    Ok(())
+}
+
+async fn survives_the_leader(program: PathBuf) -> Result<()> {
     let mut cluster = start(3).await?;
     let leader = cluster.wait_leader().await?;
     let mut command = Command::new(program);

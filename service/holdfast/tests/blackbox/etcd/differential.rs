@@ -1,4 +1,4 @@
-//! Random calls get the same responses and events from a follower as from etcd 3.5.
+//! Random calls get the same responses and events from a follower as from etcd 3.7.
 //!
 //! Holdfast's revisions have gaps, so they are translated by their rank. Messages are compared as JSON.
 
@@ -10,8 +10,8 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use holdfast_etcd_wire::{
     DeleteRangeResponse, Empty, HeaderResponse, Json as _, LeaseGrantRequest, LeaseId, LeaseLeasesResponse,
-    LeaseResponse, LeaseTimeToLiveRequest, LeaseTimeToLiveResponse, Message, PutResponse, RangeResponse,
-    RevisionRequest, TxnResponse, WatchCancelRequest, WatchRequest, WatchResponse,
+    LeaseResponse, LeaseTimeToLiveRequest, LeaseTimeToLiveResponse, Message, PutResponse, RangeRequest,
+    RangeResponse, RevisionRequest, TxnResponse, WatchCancelRequest, WatchRequest, WatchResponse,
 };
 use holdfast_tests::harness::{GrpcClient, Polled, PortReservation, Scratch, poll, soak};
 use rand::rngs::StdRng;
@@ -22,18 +22,28 @@ use tokio::process::{Child, Command};
 use super::generator::{Generator, LEASES};
 use super::{
     COMPACT, DELETE, GRANT, PUT, RANGE, REVOKE, TIMEOUT, TXN, WATCH, WatchStream, client, create, follower,
-    installed, next, progress_request, range, revision, start, watch, watching,
+    installed, next, progress_request, range, range_stream, revision, start, watch, watching,
 };
 
 const SEED: u64 = 20_261_227;
 
 /// Starts etcd, and returns it with its client URL.
 pub(super) async fn start_etcd(scratch: &Scratch) -> Result<(Child, std::net::SocketAddr)> {
+    start_etcd_of(".ci/tools/get-etcd", scratch).await
+}
+
+/// Like [`start_etcd`], in the version that a script installs.
+pub(super) async fn start_etcd_of(
+    installer: &str,
+    scratch: &Scratch,
+) -> Result<(Child, std::net::SocketAddr)> {
     let ports = PortReservation::take(2)?.release()?;
     let url = format!("http://{}", ports[0]);
     let peer = format!("http://{}", ports[1]);
-    let mut command = Command::new(installed(".ci/tools/get-etcd", &[]).await?);
+    let mut command = Command::new(installed(installer, &[]).await?);
     command.args(["--unsafe-no-fsync", "--listen-client-urls", &url, "--advertise-client-urls", &url]);
+    // Holdfast's interval. The flag of older versions has another name.
+    command.env("ETCD_WATCH_PROGRESS_NOTIFY_INTERVAL", "5s");
     command.args(["--listen-peer-urls", &peer, "--data-dir"]).arg(scratch.path().join("etcd"));
     let etcd = command.stdout(Stdio::null()).stderr(Stdio::null()).kill_on_drop(true).spawn()?;
     let client = GrpcClient::plain(ports[0])?;
@@ -68,6 +78,17 @@ impl Side {
         };
         self.revision = self.revision.max(number(&response["header"]["revision"]));
         response
+    }
+
+    async fn stream_range(&self, request: RangeRequest) -> Value {
+        let merged = async { range_stream::merge(range_stream::open(&self.client, request).await?).await };
+        match merged.await {
+            Ok((response, _)) => response.write(&[]),
+            Err(error) => match error.downcast_ref::<tonic::Status>() {
+                Some(status) => json!({"code": status.code() as i32, "error": status.message()}),
+                None => json!({"error": error.to_string()}),
+            },
+        }
     }
 
     /// Returns the next response that has no events.
@@ -142,6 +163,17 @@ fn translated(value: &Value, translate: &dyn Fn(i64) -> i64) -> Value {
     }
 }
 
+/// Since 3.7, etcd leaves out the lease with the value. Holdfast sends it, as earlier versions do.
+fn drop_leases_of_bare_keys(value: &mut Value) {
+    if let Value::Object(members) = value {
+        if !members.contains_key("value") {
+            members.remove("lease");
+        }
+        members.values_mut().for_each(drop_leases_of_bare_keys);
+    }
+    value.as_array_mut().into_iter().flatten().for_each(drop_leases_of_bare_keys);
+}
+
 struct Comparison {
     holdfast: Side,
     etcd: Side,
@@ -165,8 +197,11 @@ impl Comparison {
 
     fn compare(&mut self, what: &str, holdfast: &Value, etcd: &Value) -> Result<()> {
         let rank = |revision: i64| self.revisions.partition_point(|known| *known <= revision) as i64 - 1;
-        let holdfast = translated(holdfast, &rank);
-        let etcd = translated(etcd, &|revision| revision);
+        let mut holdfast = translated(holdfast, &rank);
+        let mut etcd = translated(etcd, &|revision| revision);
+        if what.contains("keys_only") {
+            [&mut holdfast, &mut etcd].into_iter().for_each(drop_leases_of_bare_keys);
+        }
         ensure!(holdfast == etcd, "{what}\nHoldfast: {holdfast}\netcd:     {etcd}");
         let outcome = etcd.get("error").or_else(|| etcd.get("cancel_reason")).and_then(Value::as_str);
         *self.outcomes.entry(outcome.unwrap_or("ok").to_owned()).or_default() += 1;
@@ -184,6 +219,16 @@ impl Comparison {
         let before = self.etcd.revision;
         let etcd = self.etcd.call::<Q, A>(path, request).await;
         self.revisions.extend((before < self.etcd.revision).then_some(self.holdfast.revision));
+        // Of several errors, Holdfast reports that of a put, as etcd 3.5 does, and etcd 3.7 the first one.
+        let has_error = |response: &Value, end: &str| {
+            response["error"].as_str().is_some_and(|error| error.ends_with(end))
+        };
+        if path == TXN
+            && has_error(&holdfast, "not found")
+            && (has_error(&etcd, "compacted") || has_error(&etcd, "future revision"))
+        {
+            return Ok(false);
+        }
         self.compare(&what, &holdfast, &etcd).map(|()| etcd.get("error").is_none())
     }
 
@@ -220,7 +265,18 @@ impl Comparison {
         match random.rng.random_range(0..200) {
             0..45 => self.call::<_, PutResponse>(PUT, random.put()).await?,
             45..55 => self.call::<_, DeleteRangeResponse>(DELETE, random.delete()).await?,
-            55..90 => self.call::<_, RangeResponse>(RANGE, random.range()).await?,
+            55..70 => {
+                let mut request = random.range();
+                if random.chance(80) {
+                    let RangeRequest { key, range_end, limit, revision, keys_only, count_only, .. } = request;
+                    request =
+                        RangeRequest { limit, revision, keys_only, count_only, ..range(key, range_end) };
+                }
+                let holdfast = self.holdfast.stream_range(self.for_holdfast(&request)?).await;
+                let etcd = self.etcd.stream_range(request.clone()).await;
+                return self.compare(&format!("RangeStream {}", request.write(&[])), &holdfast, &etcd);
+            }
+            70..90 => self.call::<_, RangeResponse>(RANGE, random.range()).await?,
             90..180 => self.call::<_, TxnResponse>(TXN, random.txn(0)).await?,
             180..187 => {
                 let ttl = random.pick(&[3_600, 3_600, 3_600, 9_000_000_001]);

@@ -347,8 +347,8 @@ fn an_isolated_follower_serves_serializable_reads_and_no_others() -> Result<()> 
             anyhow::Ok(isolated.call::<_, RangeResponse>(RANGE, request).await?.kvs.remove(0).value)
         };
         put(&isolated, "k", "old", 0).await?;
-        ensure!(serializable().await? == "old");
         network.cut(|from, to| (from == node) != (to == node))?;
+        ensure!(serializable().await? == "old");
         put(&other, "k", "new", 0).await?;
         expect_error(get(&isolated, "k").await, Code::Unavailable, "etcdserver: ")?;
         ensure!(serializable().await? == "old");
@@ -357,13 +357,7 @@ fn an_isolated_follower_serves_serializable_reads_and_no_others() -> Result<()> 
 }
 
 async fn is_caught(bug: &str, violation: &str) -> Result<()> {
-    let env = vec![("HOLDFAST_SEEDED_BUG".to_owned(), bug.to_owned())];
-    let cluster = Cluster::start_binary(
-        &Binary::locate_seeded()?,
-        3,
-        &NodeOptions { args: Vec::new(), env }.with_etcd(),
-    )
-    .await?;
+    let cluster = super::start_with_bug(3, bug).await?;
     let clients = clients_of(&cluster).await?;
     match Box::pin(clients.run(clients.recorder.wait_informative(10_000, 3 * TIMEOUT))).await {
         Err(error) if error.to_string() == violation => Ok(()),

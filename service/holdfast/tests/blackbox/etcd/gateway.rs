@@ -19,7 +19,7 @@ async fn the_gateway_has_the_paths_messages_and_errors_of_etcd() -> Result<()> {
         Ok::<_, anyhow::Error>((status, value))
     };
     let version: Value = http.get(format!("{url}/version")).send().await?.json().await?;
-    ensure!(version == json!({"etcdserver": "3.5.30", "etcdcluster": "3.5.0"}));
+    ensure!(version == json!({"etcdserver": "3.7.4", "etcdcluster": "3.7.0", "storage": "3.7.0"}));
     let two =
         r#"{"create_request": {"key": "YQ==", "start_revision": 1}} {"createRequest": {"key": "Yg=="}}"#;
     let mut watch = post("/v3/watch", two).send().await?;

@@ -11,9 +11,12 @@ mod erasing;
 mod faults;
 mod gateway;
 mod generator;
+mod kubernetes;
 mod maintenance;
 mod one_store;
 mod operating;
+mod range_stream;
+mod robustness;
 mod snapshots;
 mod streams;
 mod write_cost;
@@ -57,6 +60,14 @@ async fn start(nodes: usize) -> Result<Cluster> {
     Ok(cluster)
 }
 
+async fn start_with_bug(nodes: usize, bug: &str) -> Result<Cluster> {
+    let env = vec![("HOLDFAST_SEEDED_BUG".to_owned(), bug.to_owned())];
+    let options = NodeOptions { args: Vec::new(), env }.with_etcd();
+    let cluster = Cluster::start_binary(&Binary::locate_seeded()?, nodes, &options).await?;
+    cluster.wait_etcd().await?;
+    Ok(cluster)
+}
+
 /// Starts one node in mode `enforced`.
 async fn start_enforced(args: &[&str]) -> Result<Cluster> {
     let options = NodeOptions { args: args.iter().map(|arg| (*arg).to_owned()).collect(), env: Vec::new() };
@@ -87,6 +98,11 @@ pub(crate) async fn installed(script: &str, args: &[&str]) -> Result<PathBuf> {
     let output = tokio::process::Command::new(in_checkout(script)).args(args).output().await?;
     ensure!(output.status.success(), "{script}: {}", String::from_utf8_lossy(&output.stderr));
     Ok(String::from_utf8(output.stdout)?.trim().into())
+}
+
+/// Returns a program of `tests/outside/go`.
+async fn outside_program(name: &str) -> Result<PathBuf> {
+    installed(".ci/tools/get-outside-go", &[name]).await
 }
 
 fn bytes(text: impl AsRef<[u8]>) -> Bytes {

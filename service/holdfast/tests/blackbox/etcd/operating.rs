@@ -1,8 +1,8 @@
 //! The probes, metrics and configurable limits of the etcd port.
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 use holdfast_etcd_wire::{Empty, HealthCheckRequest, HealthCheckResponse, PutRequest, RequestOp, TxnRequest};
-use holdfast_tests::harness::{Cluster, GrpcClient, Metrics, NodeOptions, Polled, Scratch, poll};
+use holdfast_tests::harness::{Cluster, GrpcClient, Metrics, NodeOptions, Polled, Scratch, Shell, poll};
 use tonic::Code;
 
 use super::differential::start_etcd;
@@ -122,7 +122,7 @@ async fn the_highest_limits_work_through_a_follower() -> Result<()> {
 #[tokio::test]
 async fn another_namespace_is_served_only_after_the_leases_of_the_former_have_ended() -> Result<()> {
     let mut cluster = super::start(1).await?;
-    let shell = holdfast_tests::harness::Shell::at(&cluster.endpoints())?;
+    let shell = Shell::at(&cluster.endpoints())?;
     shell.text(&["namespace", "create", "other"])?;
     let lease = super::grant(&client(&cluster, 0)?, 600).await?;
     super::put(&client(&cluster, 0)?, "lock", "", lease).await?;
@@ -135,5 +135,75 @@ async fn another_namespace_is_served_only_after_the_leases_of_the_former_have_en
     shell.text(&["session", "end", &format!("c-etcd-{lease:016x}")])?;
     cluster.wait_etcd().await?;
     ensure!(super::get(&client(&cluster, 0)?, "lock").await?.is_none());
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_new_member_does_not_serve_another_namespace_while_the_former_has_locks() -> Result<()> {
+    for level in [5, 6] {
+        add_member_with_another_namespace(level).await.with_context(|| format!("level {level}"))?;
+    }
+    Ok(())
+}
+
+async fn add_member_with_another_namespace(level: u32) -> Result<()> {
+    let mut cluster =
+        Cluster::start_with(1, &NodeOptions::default().with_etcd().with_level_max(level)).await?;
+    cluster.wait_etcd().await?;
+    Shell::at(&cluster.endpoints())?.text(&["namespace", "create", "other"])?;
+    let lease = super::grant(&client(&cluster, 0)?, 600).await?;
+    put(&client(&cluster, 0)?, "lock", "", lease).await?;
+    cluster.node_mut(0).stop().await?;
+    cluster.node_mut(0).set_env("HOLDFAST_ETCD_NAMESPACE", "other");
+    cluster.node_mut(0).start()?;
+    cluster.wait_serving().await?;
+
+    let options = NodeOptions { args: vec!["--etcd-namespace=other".to_owned()], env: Vec::new() };
+    let new = cluster.start_another(&options.with_etcd()).await?;
+    cluster.add_voter(new).await?;
+    let etcd = client(&cluster, new)?;
+    let refused = poll("the reason", TIMEOUT, async || match put(&etcd, "lock", "", 0).await {
+        Ok(_) => Polled::Ready(false),
+        Err(error) if error.message().contains("still have keys") => Polled::Ready(true),
+        Err(error) => Polled::NotYet(error.to_string()),
+    });
+    ensure!(refused.await?, "the lock has two holders");
+    Ok(())
+}
+
+#[tokio::test]
+async fn the_health_warns_of_compactions_that_free_nothing_until_that_is_chosen() -> Result<()> {
+    let mut cluster = Cluster::start(1).await?;
+    let shell = Shell::at(&cluster.endpoints())?;
+    shell.text(&["config", "put", "earlier", "value"])?;
+    cluster.node_mut(0).set_args(NodeOptions::default().with_etcd().args);
+    cluster.node_mut(0).restart()?;
+    cluster.wait_etcd().await?;
+    let warns =
+        || anyhow::Ok(format!("{:?}", shell.run(&["cluster", "health"])?).contains("--etcd-compact free"));
+    let revision = put(&client(&cluster, 0)?, "secret", "", 0).await?;
+    ensure!(!warns()?);
+    client(&cluster, 0)?
+        .call::<_, Empty>(super::COMPACT, holdfast_etcd_wire::RevisionRequest { revision })
+        .await?;
+    ensure!(warns()?);
+    shell.text(&["config", "retention", "--etcd-compact", "keep"])?;
+    ensure!(!warns()?);
+    Ok(())
+}
+
+#[tokio::test]
+async fn an_export_with_a_large_value_can_be_imported() -> Result<()> {
+    let cluster = start(1).await?;
+    let shell = Shell::at(&cluster.endpoints())?;
+    let scratch = Scratch::new()?;
+    let etcd = client(&cluster, 0)?;
+    let value = vec![0xfe; 1_500_000];
+    put(&etcd, "large", &value, 0).await?;
+    let file = scratch.path().join("export.ndjson");
+    std::fs::write(&file, shell.text(&["config", "export"])?)?;
+    put(&etcd, "large", "", 0).await?;
+    shell.text(&["config", "import", &file.to_string_lossy()])?;
+    ensure!(get(&etcd, "large").await?.is_some_and(|kv| kv.value == value));
     Ok(())
 }

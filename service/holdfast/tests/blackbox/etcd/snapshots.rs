@@ -6,19 +6,21 @@ use std::path::Path;
 use anyhow::{Context, Result, ensure};
 use futures_util::future::try_join_all;
 use holdfast_etcd_wire::{
-    DeleteRangeRequest, Empty, KeyValue, LeaseId, PutRequest, RangeRequest, RangeResponse, RequestOp,
-    TxnRequest,
+    DeleteRangeRequest, Empty, KeyValue, LeaseId, LeaseResponse, PutRequest, RangeRequest, RangeResponse,
+    RequestOp, TxnRequest,
 };
-use holdfast_tests::harness::{Binary, Cluster, GrpcClient, Node, NodeOptions, Scratch, Shell, soak};
+use holdfast_tests::harness::{
+    AccessMode, Binary, Cluster, GrpcClient, Node, NodeOptions, Scratch, Shell, soak,
+};
 use sha2::{Digest, Sha256};
 use tokio::process::Command;
 use tonic::Code;
 
 use super::clients::{etcdctl, output};
-use super::differential::start_etcd;
+use super::differential::{start_etcd, start_etcd_of};
 use super::{
-    DELETE, RANGE, REVOKE, TXN, client, expect_error, get, grant, installed, next, put, range, watch,
-    watching,
+    DELETE, KEEP_ALIVE, RANGE, REVOKE, TXN, client, expect_error, get, grant, installed, next, put, range,
+    tenant, watch, watching,
 };
 
 async fn save(address: SocketAddr, file: &Path) -> Result<()> {
@@ -29,7 +31,7 @@ async fn all(client: &GrpcClient) -> Result<Vec<KeyValue>> {
     Ok(client.call::<_, RangeResponse>(RANGE, range("\0", "\0")).await?.kvs)
 }
 
-async fn load(client: &GrpcClient, keys: usize) -> Result<()> {
+pub(super) async fn load(client: &GrpcClient, keys: usize) -> Result<()> {
     let write = async |writer: usize| {
         for first in (writer * 100..keys).step_by(400) {
             let put = |number: usize| {
@@ -80,10 +82,20 @@ async fn check_moved(
 #[tokio::test]
 #[ignore = "needs an outside program: make test-all"]
 async fn keys_and_leases_move_from_etcd_and_back() -> Result<()> {
+    move_in_and_out(".ci/tools/get-etcd", soak::amount(3_000, 1_000_000)).await
+}
+
+#[tokio::test]
+#[ignore = "needs an outside program: make test-all"]
+async fn so_they_do_with_an_older_etcd() -> Result<()> {
+    move_in_and_out(".ci/tools/get-old-etcd", 3_000).await
+}
+
+async fn move_in_and_out(installer: &str, count: usize) -> Result<()> {
     let first = Scratch::durable()?;
     let second = Scratch::durable()?;
     let files = Scratch::durable()?;
-    let (process, address) = start_etcd(&first).await?;
+    let (process, address) = start_etcd_of(installer, &first).await?;
     let etcd = GrpcClient::plain(address)?;
     let file = first.path().join("snapshot.db");
     let leases = [("one", grant(&etcd, 600).await?), ("two", grant(&etcd, 900).await?)];
@@ -96,7 +108,7 @@ async fn keys_and_leases_move_from_etcd_and_back() -> Result<()> {
     )
     .await?;
     put(&etcd, "again", "", 0).await?;
-    load(&etcd, soak::amount(3_000, 1_000_000)).await?;
+    load(&etcd, count).await?;
     let last = put(&etcd, b"\0\x01\xff".repeat(1_300), vec![7; 1_400_000], 0).await?;
     for args in ["user add alice --no-password", "role add readers"] {
         output(etcdctl(address, args).await?, "").await?;
@@ -124,14 +136,14 @@ async fn keys_and_leases_move_from_etcd_and_back() -> Result<()> {
     let last = check_moved(&holdfast, &keys, last, leases[0]).await?;
 
     save(cluster.nodes()[joined].etcd_address(), &file).await?;
-    let etcdutl = installed(".ci/tools/get-etcd", &[]).await?.with_file_name("etcdutl");
+    let etcdutl = installed(installer, &[]).await?.with_file_name("etcdutl");
     let mut status = Command::new(&etcdutl);
     let mut restore = Command::new(&etcdutl);
     status.args(["snapshot", "status", "-w", "json"]).arg(&file);
     ensure!(output(status, "").await?.contains(&format!(r#""revision":{last},"#)));
     restore.args(["snapshot", "restore"]).arg(&file).arg("--data-dir").arg(second.path().join("etcd"));
     output(restore, "").await?;
-    let (_process, address) = start_etcd(&second).await?;
+    let (_process, address) = start_etcd_of(installer, &second).await?;
     let last = check_moved(&GrpcClient::plain(address)?, &all(&holdfast).await?, last, leases[1]).await?;
     for args in [&format!("compact --physical {last}"), "defrag", "get a"] {
         output(etcdctl(address, args).await?, "").await?;
@@ -158,9 +170,12 @@ async fn a_gzipped_snapshot_is_verified_and_moved_with_its_warnings() -> Result<
     let data = scratch.path().join("data").display().to_string();
     let moved = shell.text(&["restore", &file, "--move", "--data-dir", &data])?;
     ensure!(moved.contains(&format!("revision  {}:", last + 1_000_000)), "{moved}");
-    shell.text(&["restore", &file, "--force", "--min-revision=7000000000000000", "--data-dir", &data])?;
+    let long =
+        shell.text(&["restore", &file, "--force", "--min-revision=7000000000000000", "--data-dir", &data])?;
+    ensure!(long.contains("Lua") && !moved.contains("Lua"), "{long}");
     let again = shell.text(&["restore", &file, "--force", "--move", "--data-dir", &data])?;
-    ensure!(again.contains("revision  7000000001000000:"), "{again}");
+    // The earlier restore has taken one revision, to raise its level.
+    ensure!(again.contains("revision  7000000001000001:"), "{again}");
     for report in [moved, shell.text(&["backup", "verify", &file])?] {
         ensure!(report.contains("--etcd-max-request-bytes") && report.contains("CORRUPT"), "{report}");
     }
@@ -194,5 +209,53 @@ async fn a_damaged_snapshot_is_rejected_and_leaves_nothing() -> Result<()> {
             shell.refusal(1, &["restore", &file.to_string_lossy(), "--data-dir", &data.to_string_lossy()])?;
         ensure!(error.contains(cause) && !data.exists(), "{error}");
     }
+    Ok(())
+}
+
+#[tokio::test]
+#[ignore = "needs an outside program: make test-all"]
+async fn a_restored_lease_belongs_to_those_who_may_write_its_keys() -> Result<()> {
+    let source = Scratch::new()?;
+    let files = Scratch::durable()?;
+    let (_process, address) = start_etcd(&source).await?;
+    let etcd = GrpcClient::plain(address)?;
+    let id = grant(&etcd, 600).await?;
+    put(&etcd, "/app/lock", "", id).await?;
+    let file = source.path().join("snapshot.db");
+    save(address, &file).await?;
+    let node = Node::new(&Binary::locate()?, files.path(), "restored", NodeOptions::default().with_etcd())?;
+    let data = node.data_dir().to_string_lossy().into_owned();
+    Shell::without_endpoint()?.text(&["restore", &file.to_string_lossy(), "--data-dir", &data])?;
+    let mut cluster = Cluster::resume(vec![node], files).await?;
+    cluster.set_security(&holdfast_tests::harness::Security::generate()?)?;
+    cluster.restart_in(0, AccessMode::Enforced).await?;
+    cluster.wait_policy_ready().await?;
+    cluster.wait_etcd().await?;
+
+    let shell = cluster.shell()?.with_env("HOLDFAST_TOKEN", cluster.security().admin_token());
+    let mut clients = Vec::new();
+    for name in ["app", "other"] {
+        shell.text(&["access", "role", "put", name, "--rule", &format!("write:keys//{name}/*")])?;
+        clients.push(tenant(&cluster, &cluster.token_with_role(name, name, Some("default")).await?)?);
+    }
+    let renew = async |client: &GrpcClient| {
+        client.stream::<_, LeaseResponse>(KEEP_ALIVE, LeaseId { id }).await?.next().await
+    };
+    ensure!(renew(&clients[1]).await.is_err());
+    expect_error(put(&clients[1], "/other/a", "", id).await, Code::PermissionDenied, "denied")?;
+    expect_error(
+        clients[1].call::<_, Empty>(REVOKE, LeaseId { id }).await,
+        Code::PermissionDenied,
+        "denied",
+    )?;
+    ensure!(renew(&clients[0]).await?.ttl == 600);
+    put(&clients[0], "/app/more", "", id).await?;
+    // That has made it the owner, so the lease stays its own without keys.
+    let all_keys = DeleteRangeRequest { key: "/app/".into(), range_end: "/app0".into(), prev_kv: false };
+    clients[0].call::<_, Empty>(DELETE, all_keys).await?;
+    expect_error(put(&clients[1], "/other/a", "", id).await, Code::PermissionDenied, "denied")?;
+    put(&clients[0], "/app/lock", "", id).await?;
+    clients[0].call::<_, Empty>(REVOKE, LeaseId { id }).await?;
+    ensure!(get(&clients[0], "/app/lock").await?.is_none());
     Ok(())
 }

@@ -165,3 +165,16 @@ async fn a_bound_certificate_ends_with_its_binding_whatever_else_its_subject_may
     open("second").await?.run(Request::set("/own", "")).await?;
     Ok(())
 }
+
+#[tokio::test]
+async fn a_watch_cannot_be_added_after_a_revocation() -> Result<()> {
+    let cluster = start_secured(1, AccessMode::Enforced, &[]).await?;
+    let binding = cluster.bind("cn:reader", "viewer", Some("zookeeper")).await?;
+    let mut reader = connect_tls(&cluster, 0, Some("reader"), ConnectRequest::new(40_000)).await?;
+    let shell = cluster.shell()?.with_env("HOLDFAST_TOKEN", cluster.security().admin_token());
+    shell.text(&["access", "binding", "delete", &binding])?;
+    // The next renewal closes the connection.
+    let response = reader.call(Request::new(Op::AddWatch, "/")).await;
+    ensure!(response.as_ref().map_or(true, |response| response.error == Code::NO_AUTH), "{response:?}");
+    Ok(())
+}

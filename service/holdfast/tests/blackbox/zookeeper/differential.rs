@@ -67,6 +67,7 @@ fn request(random: &mut Random, root: &str, ops: &[Op]) -> Request {
                     Op::Create,
                     Op::Create2,
                     Op::CreateContainer,
+                    Op::CreateTtl,
                     Op::Delete,
                     Op::Delete,
                     Op::SetData,
@@ -78,8 +79,8 @@ fn request(random: &mut Random, root: &str, ops: &[Op]) -> Request {
         Op::Create | Op::Create2 => it.mode = pick(random, &[0, 0, 0, 0, 1, 1, 2, 3, 4]),
         Op::CreateContainer => it.mode = flags::CONTAINER,
         Op::CreateTtl => {
-            it.mode = 5;
-            it.ttl_ms = 1_000;
+            it.mode = pick(random, &[flags::TTL, flags::TTL, flags::SEQUENTIAL_TTL]);
+            it.ttl_ms = pick(random, &[86_400_000, 86_400_000, 86_400_000, 0, 1 << 40]);
         }
         Op::AddWatch => {
             it.mode = pick(random, &[0, 1]);

@@ -2,6 +2,7 @@
 
 pub(crate) mod access;
 mod clients;
+mod curator;
 mod differential;
 mod faults;
 mod frames;

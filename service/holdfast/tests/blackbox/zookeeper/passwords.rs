@@ -38,7 +38,7 @@ async fn a_client_without_a_valid_token_gets_nothing_and_is_closed() -> Result<(
     let revision = cluster.status(0).await?.revision;
     let open = async || connect_tls(&cluster, 0, None, new_session()).await;
 
-    let mut silent = open().await?;
+    let mut silent = connect_tls(&cluster, 0, None, ConnectRequest::new(10_000)).await?;
     let mut anonymous = open().await?;
     for request in [read_root(), Request::create("/a", "", 0), Request::new(Op::AddWatch, "/")] {
         ensure!(anonymous.call(request).await?.error == Code::NO_AUTH);
@@ -59,6 +59,20 @@ async fn a_client_without_a_valid_token_gets_nothing_and_is_closed() -> Result<(
         resumed.expect_err("it had no session").downcast::<std::io::Error>()?.kind() == ErrorKind::NotFound
     );
     ensure!(cluster.status(0).await?.revision == revision, "an anonymous client has changed the state");
+    Ok(())
+}
+
+#[tokio::test]
+#[ignore = "slow: make test-all"]
+async fn a_client_that_only_pings_has_the_time_to_type_its_token() -> Result<()> {
+    let cluster = start_secured(1, AccessMode::Enforced, &[]).await?;
+    let token = user(&cluster, "app").await?;
+    let mut client = connect_tls(&cluster, 0, None, new_session()).await?;
+    // A third of its timeout.
+    tokio::time::sleep(Duration::from_secs(20)).await;
+    client.run(Request::new(Op::Ping, "")).await?;
+    client.run(login(&token)).await?;
+    client.run(read_root()).await?;
     Ok(())
 }
 

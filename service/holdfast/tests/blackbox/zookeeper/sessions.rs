@@ -127,3 +127,45 @@ async fn a_node_that_cannot_renew_a_session_is_silent_and_closes_its_connection(
     );
     Ok(())
 }
+
+#[tokio::test]
+#[ignore = "slow: make test-all"]
+async fn the_last_frame_before_a_connection_closes_renews_its_session() -> Result<()> {
+    let (cluster, servers) = start(3).await?;
+    let follower = servers[(cluster.wait_leader().await? + 1) % 3];
+    let mut clients = Vec::new();
+    for _ in 0..20 {
+        clients.push(Client::connect(follower, ConnectRequest::new(6_000)).await?);
+    }
+    sleep(Duration::from_secs(4)).await;
+    let mut sessions = Vec::new();
+    for mut client in clients {
+        client.send(&[Request::new(Op::Ping, "")]).await?;
+        sessions.push(client.resume);
+    }
+    // This is beyond the timeout since their start, and within that since their pings.
+    sleep(Duration::from_secs(4)).await;
+    for session in sessions {
+        Client::connect(follower, session).await?;
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_ttl_node_ends_by_itself_and_needs_its_level() -> Result<()> {
+    let ttl_node = Request { ttl_ms: 300, ..Request::create("/ttl", "", flags::TTL) };
+    let (_cluster, servers) = start(2).await?;
+    let mut client = connect(servers[1]).await?;
+    client.run(Request::new(Op::AddWatch, "/ttl")).await?;
+    let began = Instant::now();
+    client.run(ttl_node.clone()).await?;
+    for kind in [EventKind::Created, EventKind::Deleted] {
+        ensure!(timeout(TIMEOUT, client.event()).await??.kind == kind);
+    }
+    ensure!(began.elapsed() >= Duration::from_millis(300));
+
+    let older = Cluster::start_with(1, &NodeOptions::default().with_zookeeper().with_level_max(5)).await?;
+    let mut client = connect(older.wait_zookeeper().await?[0]).await?;
+    ensure!(client.call(ttl_node).await?.error == Code::UNIMPLEMENTED);
+    Ok(())
+}

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use holdfast_tests::harness::AccessMode;
+use holdfast_tests::harness::{AccessMode, Cluster};
 use holdfast_zookeeper_wire::{Client, Code, ConnectRequest, Op, Request, flags};
 use serde_json::json;
 use tokio::time::{sleep, timeout};
@@ -42,5 +42,53 @@ async fn an_event_does_not_wait_for_a_ping() -> Result<()> {
     sleep(Duration::from_secs(4)).await;
     writer.run(Request::set("/", "")).await?;
     ensure!(timeout(TIMEOUT, watcher.event()).await??.path == "/");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: make test-all"]
+async fn a_large_request_that_replicates_slowly_keeps_its_leader() -> Result<()> {
+    let (cluster, relays) = Cluster::start_relayed(3, 3, &super::largest_requests()).await?;
+    let leader = cluster.wait_leader().await?;
+    let followers = [(leader + 1) % 3, (leader + 2) % 3];
+    let term = cluster.status(leader).await?.term;
+    let servers = cluster.wait_zookeeper().await?;
+    // The first is slow on its way to the followers, and the second on its way to the leader.
+    for (path, node, receivers) in
+        [("/slow-append", leader, &followers[..]), ("/slow-upload", followers[0], &[leader])]
+    {
+        let mut client = connect(servers[node]).await?;
+        let holds: Vec<_> = receivers.iter().map(|to| relays.peers[*to].hold(path, usize::MAX)).collect();
+        client.send(&[Request::create(path, vec![7; 15 << 20], 0)]).await?;
+        holds[0].wait_held(TIMEOUT).await?;
+        // That is 25 Mbit/s.
+        sleep(Duration::from_secs(5)).await;
+        drop(holds);
+        ensure!(timeout(TIMEOUT, client.receive()).await??.error == Code::OK);
+    }
+    ensure!(cluster.status(leader).await?.term == term, "the leader was replaced");
+    for node in followers {
+        ensure!(!std::fs::read_to_string(cluster.nodes()[node].log())?.contains("trying to replace"));
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: make test-all"]
+async fn an_entry_that_takes_long_to_reach_a_follower_is_not_sent_again() -> Result<()> {
+    let (cluster, relays) = Cluster::start_relayed(3, 3, &super::largest_requests()).await?;
+    let leader = cluster.wait_leader().await?;
+    let follower = (leader + 1) % 3;
+    let servers = cluster.wait_zookeeper().await?;
+    let hold = relays.peers[follower].hold("/slow-link", usize::MAX);
+    connect(servers[leader]).await?.run(Request::create("/slow-link", vec![7; 1_000_000], 0)).await?;
+    hold.wait_held(TIMEOUT).await?;
+    // That is 1 Mbit/s.
+    sleep(Duration::from_secs(8)).await;
+    drop(hold);
+    let applied = cluster.metric(leader, "holdfast_raft_applied_index").await?;
+    cluster.wait_metric_above(follower, "holdfast_raft_applied_index", applied - 1.0, TIMEOUT).await?;
+    let log = std::fs::read_to_string(cluster.nodes()[leader].log())?;
+    ensure!(!log.contains("lost connection to peer"), "{log}");
     Ok(())
 }
