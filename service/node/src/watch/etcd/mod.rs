@@ -79,6 +79,8 @@ pub struct EtcdWatcher {
     cursor: Revision,
     /// The oldest revision that can be watched, if the watcher starts before it.
     too_old: Option<Revision>,
+    /// The revision of the last compaction before its start. The items that were replaced at it are hidden.
+    floor: Revision,
     /// The feed's replacement count from before the last read of the state.
     replaced: u64,
     /// The time and the revision of its last update.
@@ -154,16 +156,16 @@ impl EtcdWatcher {
     ) -> Result<Self> {
         let meta = view.meta()?;
         let created = view.namespace(&watch.namespace)?.ok_or(Rejection::NamespaceNotFound)?.create_revision;
-        let oldest = view
-            .etcd_floor(&watch.namespace)?
-            .unwrap_or_default()
-            .max(view.compacted_revision_under(&watch.namespace, watch.span.common_prefix())?.next());
+        let floor = view.etcd_floor(&watch.namespace)?.unwrap_or_default();
+        let oldest =
+            floor.max(view.compacted_revision_under(&watch.namespace, watch.span.common_prefix())?.next());
         let start = watch.start.unwrap_or_else(|| meta.revision.next()).max(created);
         Ok(Self {
             watch: Arc::new(watch),
             created,
             cursor: Revision::new(start.as_u64() - 1),
             too_old: (start < oldest).then_some(oldest),
+            floor,
             replaced,
             last_update: (Instant::now(), Revision::new(start.as_u64() - 1)),
             last_check: Instant::now(),
@@ -221,7 +223,7 @@ impl EtcdWatcher {
                 ((fetched, examined), bytes)
             }))
         };
-        let ((batch, has_more, replaced), changes) = loop {
+        let ((mut batch, has_more, replaced), changes) = loop {
             match self.permit.read_result(fetch).await {
                 // A watcher has no deadline, so it queues again after a timeout.
                 Err(ServiceError::Overloaded(_)) => {}
@@ -230,6 +232,9 @@ impl EtcdWatcher {
         };
 
         *examined += changes;
+        for event in batch.events.iter_mut().take_while(|event| event.revision <= self.floor) {
+            event.previous = None;
+        }
         // The events before the deletion of the namespace are delivered first. The next call then finds it again.
         if batch.is_gone && batch.events.is_empty() {
             return Err(Rejection::NamespaceNotFound.into());
