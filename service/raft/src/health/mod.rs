@@ -81,6 +81,8 @@ pub struct HealthProblem {
 pub(super) struct Health {
     /// Until when a large request of this node may hold up its calls to the leader.
     uploading_until: Mutex<Option<tokio::time::Instant>>,
+    /// The responses to forwarded requests. A poll can wait behind many of those.
+    forward_responses: AtomicU64,
     /// The highest commit index that a leader has sent.
     leader_commit: AtomicU64,
     /// Whether this node has waited for its own disk or state machine for half of the stall timeout.
@@ -349,6 +351,11 @@ impl Handle {
         }
     }
 
+    /// Notes that the leader has responded to a forwarded request.
+    pub(crate) fn note_forward_response(&self) {
+        self.inner.health.forward_responses.fetch_add(1, Ordering::Relaxed);
+    }
+
     /// Returns the time for which the leader has sent heartbeats, but responded to no call.
     fn time_without_response(&self, checks: &mut Checks, status: &Status, hears_leader: bool) -> Duration {
         let mut members = self.inner.health.members.lock();
@@ -358,9 +365,10 @@ impl Handle {
         }
         let leader = status.leader.filter(|_| hears_leader).and_then(|leader| members.get(leader));
         let is_uploading = Some(tokio::time::Instant::now()) < *self.inner.health.uploading_until.lock();
+        let forward_responses = self.inner.health.forward_responses.load(Ordering::Relaxed);
         checks.leader_unreachable.count(
             leader.is_some_and(|leader| leader.is_response_due) && !is_uploading,
-            (status.term, leader.map_or(0, |leader| leader.responses)),
+            (status.term, leader.map_or(0, |leader| leader.responses) + forward_responses),
         )
     }
 

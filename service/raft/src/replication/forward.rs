@@ -51,7 +51,11 @@ impl Handle {
         // The caller has just heard from the member, so an earlier failed dial says nothing. It paces its own retries.
         peer.reset_backoff();
         self.note_upload(payload.len());
-        match peer.call(CallChannel::Append, KIND_FORWARD, payload, timeout).await {
+        let result = peer.call(CallChannel::Append, KIND_FORWARD, payload, timeout).await;
+        if result.is_ok() && status.leader == Some(to) {
+            self.note_forward_response();
+        }
+        match result {
             Ok(response) if response.first() == Some(&ACCEPTED) => Ok(response.slice(1..)),
             Ok(_) => Err(ForwardError::Unsupported),
             Err(CallError::NotSent(_)) => Err(ForwardError::NotSent),

@@ -134,7 +134,7 @@ impl Generator {
         WatchCreateRequest {
             key,
             range_end,
-            start_revision: if floor < start && self.chance(60) { start } else { 0 },
+            start_revision: if floor <= start && self.chance(60) { start } else { 0 },
             filters: self.pick(&[&[][..], &[], &[], &[0], &[1]]).to_vec(),
             prev_kv: self.chance(50),
             watch_id: self.pick(&[0, 0, 0, 3, 70]),

@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use holdfast_tests::harness::{
     Binary, Cluster, FaultMix, Nemesis, Network, NodeOptions, Schedule, Scratch, Shell, soak,
 };
@@ -121,12 +121,18 @@ async fn etcd_passes_too() -> Result<()> {
     Ok(())
 }
 
+/// A bug that needs a race may take several rounds.
 async fn is_caught(bug: &str, traffic: &str, parts: &[&str]) -> Result<()> {
-    let cluster = start_with_bug(3, bug).await?;
-    let (addresses, source) = prepare(&cluster).await?;
-    let verdict = judge(&addresses, &source, traffic, async { Ok(()) }).await?;
-    ensure!(parts.iter().any(|part| verdict.starts_with(&format!("failed: {part}"))), "{verdict}");
-    Ok(())
+    for _ in 0..20 {
+        let cluster = start_with_bug(3, bug).await?;
+        let (addresses, source) = prepare(&cluster).await?;
+        let verdict = judge(&addresses, &source, traffic, async { Ok(()) }).await?;
+        if !verdict.starts_with("passed") {
+            ensure!(parts.iter().any(|part| verdict.starts_with(&format!("failed: {part}"))), "{verdict}");
+            return Ok(());
+        }
+    }
+    bail!("{bug} was not noticed")
 }
 
 #[tokio::test]
