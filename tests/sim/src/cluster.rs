@@ -81,7 +81,8 @@ impl Cluster {
             (security, tls)
         });
         let key_file = KeyFile::default();
-        if settings.has(Feature::Encryption) && rand::random_bool(0.3) {
+        // A new cluster with a key refuses a level without encryption.
+        if settings.has(Feature::Encryption) && rand::random_bool(0.3) && settings.first_level >= 5 {
             key_file.add_key();
         }
         let cluster: &Self =

@@ -8,6 +8,7 @@ import (
 	"net/url"
 	"slices"
 
+	"github.com/anishathalye/porcupine"
 	"go.etcd.io/etcd/tests/v3/robustness/model"
 	"go.etcd.io/etcd/tests/v3/robustness/report"
 )
@@ -94,4 +95,38 @@ func history(rest, key string) ([]version, error) {
 		}
 		query.Set("cursor", page.Next)
 	}
+}
+
+// withoutUnappliedPuts drops the unanswered transactions that have puts, none of which took effect. The judge does that too, unless
+// another client has deleted a key that the transaction deletes. It then takes the transaction for applied, and searches for ever.
+func withoutUnappliedPuts(reports []report.ClientReport, persisted []model.EtcdRequest) []report.ClientReport {
+	applied := map[model.PutOptions]bool{}
+	for _, request := range persisted {
+		for _, put := range puts(request) {
+			applied[put] = true
+		}
+	}
+	isUnapplied := func(call porcupine.Operation) bool {
+		own := puts(call.Input.(model.EtcdRequest))
+		isApplied := slices.ContainsFunc(own, func(put model.PutOptions) bool { return applied[put] })
+		return call.Output.(model.MaybeEtcdResponse).Error != "" && len(own) > 0 && !isApplied
+	}
+	kept := slices.Clone(reports)
+	for index, client := range kept {
+		kept[index].KeyValue = slices.DeleteFunc(slices.Clone(client.KeyValue), isUnapplied)
+	}
+	return kept
+}
+
+func puts(request model.EtcdRequest) []model.PutOptions {
+	if request.Type != model.Txn {
+		return nil
+	}
+	var found []model.PutOptions
+	for _, operation := range request.Txn.AllOperations() {
+		if operation.Type == model.PutOperation {
+			found = append(found, operation.Put)
+		}
+	}
+	return found
 }

@@ -12,10 +12,12 @@ import (
 	"io"
 	"log"
 	"os"
+	"slices"
 	"strings"
 	"sync"
 	"time"
 
+	"github.com/anishathalye/porcupine"
 	"go.etcd.io/etcd/tests/v3/robustness/client"
 	"go.etcd.io/etcd/tests/v3/robustness/identity"
 	"go.etcd.io/etcd/tests/v3/robustness/model"
@@ -81,8 +83,9 @@ func run(logger *zap.Logger, mix traffic.Traffic, endpoints []string) (string, e
 	}
 
 	config := validate.Config{ExpectRevisionUnique: mix.ExpectUniqueRevision()}
-	result := validate.ValidateAndReturnVisualize(logger, config, reports, persisted, 2*time.Minute)
+	result := validate.ValidateAndReturnVisualize(logger, config, withoutUnappliedPuts(reports, persisted), persisted, 2*time.Minute)
 	if err := result.Error(); err != nil {
+		logLastSteps(result.Linearization)
 		return "", err
 	}
 	// A part that was skipped is no error to the judge.
@@ -92,6 +95,22 @@ func run(logger *zap.Logger, mix traffic.Traffic, endpoints []string) (string, e
 		}
 	}
 	return summarize(reports)
+}
+
+// logLastSteps shows where the search for an order has stopped.
+func logLastSteps(result validate.LinearizationResult) {
+	if result.Status == validate.Success {
+		return
+	}
+	var longest []porcupine.Operation
+	for _, order := range slices.Concat(result.Info.PartialLinearizationsOperations()...) {
+		if len(longest) < len(order) {
+			longest = order
+		}
+	}
+	for _, call := range longest[max(0, len(longest)-20):] {
+		log.Println(time.Duration(call.Call), time.Duration(call.Return), result.Model.DescribeOperation(call.Input, call.Output))
+	}
 }
 
 // send runs the clients until the input ends, and then until each member has reported every event to one watcher.
