@@ -125,6 +125,13 @@ fn renewable(
     })?
 }
 
+/// Returns whether a tick should delete expired ids, so that the next clients do not wait for that. A busy leader needs none,
+/// because every entry deletes some.
+fn should_forget(handle: &Handle) -> bool {
+    let applied = handle.applied();
+    applied.has_expired_ids && !applied.operating.is_retired && handle.proposals_pending() == 0
+}
+
 impl Default for Leases {
     fn default() -> Self {
         let followed = watch::Sender::new(Followed::default());
@@ -369,8 +376,11 @@ impl Leases {
 
     async fn propose_expiries(&self, handle: Handle) {
         let mut last_tick = Instant::now();
+        let mut is_forgetting = false;
         loop {
-            tokio::time::sleep_until(self.next_check()).await;
+            if !std::mem::take(&mut is_forgetting) {
+                tokio::time::sleep_until(self.next_check()).await;
+            }
             let Some(leader) = handle.status().leading else {
                 last_tick = Instant::now();
                 continue;
@@ -384,11 +394,15 @@ impl Leases {
                 self.propose(&handle, expire).await;
                 pacer.pause_at_most(&handle, EXPIRY_PAUSE_MAX).await;
                 last_tick = Instant::now();
-            } else if last_tick.elapsed() >= TICK_PERIOD || self.needs_tick(&handle) {
+            } else if last_tick.elapsed() >= TICK_PERIOD || self.needs_tick(&handle) || should_forget(&handle)
+            {
                 last_tick = Instant::now();
-                if let Err(error) = handle.propose(Command::Tick, None).await {
-                    tracing::debug!(%error, "failed to propose a clock tick");
-                    tokio::time::sleep(REJECTED_PAUSE).await;
+                match handle.propose(Command::Tick, None).await {
+                    Ok(_) => is_forgetting = should_forget(&handle),
+                    Err(error) => {
+                        tracing::debug!(%error, "failed to propose a clock tick");
+                        tokio::time::sleep(REJECTED_PAUSE).await;
+                    }
                 }
             }
         }

@@ -19,10 +19,10 @@ pub(super) const CLUSTER_ID_BYTES_MAX: usize = 256;
 /// Longest software version.
 pub(super) const SOFTWARE_BYTES_MAX: usize = 128;
 
-/// Maximum number of calls in flight per peer and channel. 64 appends cover a round trip of 50 ms
-/// at over 1,000 batches a second; more would only hold memory for a peer that cannot keep up. The
-/// acceptor runs at most this many at a time too.
-pub(crate) const CALLS_IN_FLIGHT_MAX: usize = 64;
+/// Maximum number of calls in flight per peer and channel. It has space for the windows of
+/// appends and of forwarded requests. The acceptor runs at most this many at a time too; builds
+/// without cluster level 6 run 64, and leave further ones unread meanwhile.
+pub(crate) const CALLS_IN_FLIGHT_MAX: usize = 256;
 
 /// Maximum total payload of those calls. It bounds the memory held for a peer that stopped reading.
 /// One call counts for at most half of it, so that the largest cannot keep all others out.

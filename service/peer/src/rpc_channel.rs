@@ -146,6 +146,12 @@ impl PendingCall {
         }
     }
 
+    /// Waits for the response, with a new deadline that counts from the first poll.
+    pub async fn response_within(mut self, timeout: Duration) -> Result<Bytes, CallError> {
+        self.deadline = Instant::now() + timeout;
+        self.response().await
+    }
+
     fn give_up(&self, not_sent: NotSent, lost: NoResponse) -> CallError {
         if leave_queue(&self.state, ABANDONED) {
             CallError::NotSent(not_sent)

@@ -19,6 +19,8 @@ pub struct AppliedPosition {
     pub level: Level,
     /// The retirement and the quiet period there.
     pub operating: OperatingState,
+    /// Whether the next entry may delete expired ids.
+    pub has_expired_ids: bool,
     /// When this node applied it, or loaded it from disk.
     pub at: Option<std::time::Instant>,
 }

@@ -46,6 +46,20 @@ pub enum RaftStep<'a> {
     SnapshotInstalled {
         index: u64,
     },
+    /// Something happened to an append while others were in flight.
+    InWindow(AppendFault),
+}
+
+/// What can happen to an append.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum AppendFault {
+    /// It or its response was lost, or the follower responded with an error.
+    Failed,
+    /// The follower has stored only a part of it, or nothing.
+    Rejected,
+    /// It waits at the follower, and the next one has arrived.
+    Delayed,
 }
 
 static OBSERVER: OnceLock<fn(RaftStep<'_>)> = OnceLock::new();

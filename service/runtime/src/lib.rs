@@ -1,8 +1,9 @@
 //! The process-level utilities that all crates of a Holdfast node share: exit codes, the log queue,
-//! shutdown stages, scheduling, secret files, certificates, TLS, socket options and seeded bugs for tests.
+//! shutdown stages, scheduling, the pace of batches, secret files, certificates, TLS, socket options and seeded bugs for tests.
 //!
 //! Of the project's crates it depends only on `holdfast-api`, for reading text files.
 
+pub mod batch_window;
 pub mod document;
 pub mod drain;
 pub mod exit;

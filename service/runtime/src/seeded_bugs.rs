@@ -14,6 +14,8 @@ pub enum SeededBug {
     VoteNotFsynced,
     /// An append is reported durable before it is.
     AnswerBeforeFsync,
+    /// The response to the oldest append in flight counts for the newest one.
+    AppendsConfirmedOutOfOrder,
     /// A claim is granted without checking its session.
     SessionCheckDropped,
     /// An expiry takes effect although another node has led since it was decided.
@@ -63,6 +65,8 @@ pub enum SeededBug {
     WatchNotRechecked,
     /// A progress request of an etcd client gets its response before the events that precede it.
     EtcdProgressEarly,
+    /// An etcd watcher does not get the last event of a response that has several.
+    EtcdWatchLosesEvent,
     /// A follower responds to the put of an etcd client before it has applied it.
     EtcdResponseBeforeApply,
     /// A range of an etcd client at an earlier revision returns the current keys.

@@ -68,6 +68,9 @@ pub enum Goal {
     // The rare states begin here.
     SnapshotInstalled,
     LogTruncated,
+    AppendFailedInWindow,
+    AppendRejectedInWindow,
+    AppendDelayedInWindow,
     UnsyncedLogLost,
     DirectoryChangeLost,
     NoSpace,

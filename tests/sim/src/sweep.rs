@@ -27,7 +27,8 @@ const SAFETY_BUGS: &str = "result-depends-on-batch expiry-without-leader-check u
     forward-not-bound-to-term expiry-outcome-forgotten vote-not-fsynced answer-before-fsync session-check-dropped fifo-by-arrival
     release-by-lock-name replay-reevaluated guard-before-propose keepalive-from-memory leadership-unconfirmed watch-past-skipped
     watch-resume-inclusive row-lost row-unwritten zookeeper-reply-before-event key-list-shortened-early
-    quiet-period-skipped renewal-during-retirement standby-time-from-response every-standby-succeeds predecessors-hidden";
+    quiet-period-skipped renewal-during-retirement standby-time-from-response every-standby-succeeds predecessors-hidden
+    appends-confirmed-out-of-order";
 const LIVENESS_BUGS: &str = "probe-displaces-appends removal-ignores-lag locks-share-write-lane change-stops-writes
     log-dropped-under-join heartbeat-waits-for-disk hung-leader-stays starved-leader-stays stalled-follower-ready
     revision-without-notice slow-disk-is-dead scans-pause transfer-never-ends";

@@ -121,6 +121,15 @@ impl Machine {
         &self.meta
     }
 
+    /// Returns whether tombstones, idle locks or idempotency records may be due for deletion. Each entry deletes some of them.
+    #[must_use]
+    pub fn has_expired_ids(&self) -> bool {
+        let Self { meta, oldest, .. } = self;
+        meta.is_droppable(oldest.tombstone, meta.counters.tombstones)
+            || meta.is_droppable(oldest.idle_lock, meta.counters.idle_locks)
+            || meta.is_replay_droppable(oldest.replay)
+    }
+
     /// Returns the policy as of the last finished batch.
     #[must_use]
     pub const fn policy(&self) -> &Arc<Policy> {

@@ -8,7 +8,9 @@ use crate::domain::entry::Entry;
 use crate::domain::low_water_marks::Index;
 use crate::domain::machine::OldestTimes;
 use crate::domain::tables::key::KeyReader;
-use crate::domain::{Fault, Outcome, Rejection, ReplayKey, Table, Tables, View, tables::key, tables::record};
+use crate::domain::{
+    Fault, Meta, Outcome, Rejection, ReplayKey, Table, Tables, View, tables::key, tables::record,
+};
 use crate::limits::{DROPPED_PER_ENTRY_MAX, REPLAY_ANSWER_BYTES_MAX};
 
 /// The idempotency record of a request, keyed by its scope.
@@ -115,29 +117,30 @@ impl<T: Tables> Entry<'_, '_, T> {
     /// Deletes the oldest records while there are too many, or they are too large or too old.
     pub(crate) fn drop_replays(&mut self) -> Result<(), Fault> {
         for _ in 0..DROPPED_PER_ENTRY_MAX {
-            if !self.is_replay_droppable(self.oldest.replay) {
+            if !self.meta.is_replay_droppable(self.oldest.replay) {
                 break;
             }
-            let row = self.rows.oldest(Index::Replays, 1)?.pop();
-            let Some((key, value)) = row else {
+            let Some((key, value)) = self.rows.first(Index::Replays)? else {
                 self.oldest.replay = OldestTimes::NEVER;
                 break;
             };
             KeyReader::new(Table::ReplayAge, &key).number()?;
             let oldest: ReplayAge = record::open(Table::ReplayAge, &key, &value)?;
             self.oldest.replay = oldest.time;
-            if self.is_replay_droppable(oldest.time) {
+            if self.meta.is_replay_droppable(oldest.time) {
                 self.forget(&oldest.scope)?;
             }
         }
         Ok(())
     }
+}
 
-    fn is_replay_droppable(&self, time: LogTime) -> bool {
-        let settings = &self.meta.settings;
-        let counters = &self.meta.counters;
+impl Meta {
+    /// Returns whether the oldest idempotency record, which is from `time`, is due for deletion.
+    pub(crate) fn is_replay_droppable(&self, time: LogTime) -> bool {
+        let Self { settings, counters, .. } = self;
         let too_many = settings.replay_records_max < counters.replay_records
             || settings.replay_bytes_max < counters.replay_bytes;
-        counters.replay_records > 0 && (too_many || settings.replay_ms <= self.meta.time.ms_since(time))
+        counters.replay_records > 0 && (too_many || settings.replay_ms <= self.time.ms_since(time))
     }
 }

@@ -1,5 +1,7 @@
 //! The way of an entry: its proposal, the log, the messages to followers, and the read index.
 
+pub(crate) mod append_order;
+pub(crate) mod append_window;
 pub(crate) mod commit_notice;
 pub(crate) mod forward;
 pub(crate) mod log_clock;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, FutureExt as _};
 use futures_util::stream::{BoxStream, Stream, StreamExt as _};
 use holdfast_core::{Member, NodeId};
 use holdfast_peer::{CallChannel, CallError, NoResponse, NotSent, Peer, PeerPool, TransferError};
@@ -21,6 +21,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::codec::{self, Encoded, Malformed, PayloadReader};
 use crate::disk::disk_report_of;
+use crate::replication::append_window::{Follower, pipeline};
 use crate::replication::commit_notice::{Holding, UrgentCommits, coalesce};
 use crate::snapshots::catch_up_tracker::CatchUpTracker;
 use crate::snapshots::{OutgoingSnapshot, SnapshotFiles};
@@ -126,8 +127,16 @@ impl RaftConnection {
         timeout: Duration,
         action: RPCTypes,
     ) -> Result<T, RPCError<TypeConfig>> {
-        let failed = |error: CallError| self.failed(&error, action, timeout);
-        let response = self.peer.call(channel, kind, payload, timeout).await.map_err(failed)?;
+        self.decode(self.peer.call(channel, kind, payload, timeout).await, action, timeout)
+    }
+
+    fn decode<T: Encoded>(
+        &self,
+        response: Result<Bytes, CallError>,
+        action: RPCTypes,
+        timeout: Duration,
+    ) -> Result<T, RPCError<TypeConfig>> {
+        let response = response.map_err(|error| self.failed(&error, action, timeout))?;
         decode_response(&response).map_err(|error| RPCError::Network(NetworkError::new(&error)))
     }
 
@@ -159,30 +168,50 @@ fn join(chunks: &[Bytes]) -> Bytes {
     frame.freeze()
 }
 
-type AppendResults<'s> = BoxStream<'s, Result<AppendResult, RPCError<TypeConfig>>>;
+/// Waits until the leader may send, because each message renews the lease at its receiver.
+async fn until_not_quiet(mut is_quiet: watch::Receiver<bool>) {
+    // This fails only during shutdown.
+    drop(is_quiet.wait_for(|is_quiet| !is_quiet).await);
+}
 
-impl RaftNetworkV2<TypeConfig> for RaftConnection {
-    type SnapshotData = SnapshotFiles;
+/// An append that was passed to the transport.
+pub(crate) struct AppendCall {
+    response: BoxFuture<'static, Result<Bytes, CallError>>,
+    timeout: Duration,
+}
 
-    async fn append_entries(
+impl Follower for RaftConnection {
+    type Call = AppendCall;
+
+    fn send(&self, request: &AppendEntriesRequest) -> (AppendCall, usize) {
+        let frame = join(&codec::encode_append(request));
+        let bytes = frame.len();
+        let timeout = APPEND_TIMEOUT + holdfast_peer::arrival_time(bytes);
+        let call = self.peer.start(CallChannel::Append, KIND_APPEND, frame, timeout);
+        // The time counts from the response to the previous append.
+        let response = Box::pin(async move { call?.response_within(timeout).await });
+        (AppendCall { response, timeout }, bytes)
+    }
+
+    async fn receive(
+        &self,
+        request: &AppendEntriesRequest,
+        call: &mut AppendCall,
+    ) -> Result<AppendEntriesResponse, RPCError<TypeConfig>> {
+        let response =
+            async { self.decode(call.response.as_mut().await, RPCTypes::AppendEntries, call.timeout) };
+        self.catch_up_tracker.unless_interrupted(request, response).await
+    }
+
+    fn settle(
         &mut self,
-        request: AppendEntriesRequest,
-        option: RPCOption,
+        request: &AppendEntriesRequest,
+        response: AppendEntriesResponse,
     ) -> Result<AppendResult, RPCError<TypeConfig>> {
-        // Each message renews the lease at its receiver. This fails only during shutdown.
-        drop(self.is_quiet.wait_for(|is_quiet| !is_quiet).await);
-        let frame = join(&codec::encode_append(&request));
-        let timeout = match self.appends {
-            CallChannel::Append => APPEND_TIMEOUT + holdfast_peer::arrival_time(frame.len()),
-            CallChannel::Control => HEARTBEAT_TIMEOUT.max(option.hard_ttl()),
-        };
-        let call = self.call(self.appends, KIND_APPEND, frame, timeout, RPCTypes::AppendEntries);
-        let response: AppendEntriesResponse =
-            self.catch_up_tracker.unless_interrupted(&request, call).await?;
         // openraft takes that for impossible. The next heartbeat makes the peer record its loss and exit.
         let has_regressed =
             response == AppendEntriesResponse::Conflict && request.prev_log_id <= self.acknowledged;
-        let Some(result) = response.result_of(&request).filter(|_| !has_regressed) else {
+        let Some(result) = response.result_of(request).filter(|_| !has_regressed) else {
             let error = std::io::Error::other("the member lacks a log entry that it has acknowledged");
             return Err(RPCError::Unreachable(Unreachable::new(&error)));
         };
@@ -200,6 +229,25 @@ impl RaftNetworkV2<TypeConfig> for RaftConnection {
         }
         Ok(result)
     }
+}
+
+type AppendResults<'s> = BoxStream<'s, Result<AppendResult, RPCError<TypeConfig>>>;
+
+impl RaftNetworkV2<TypeConfig> for RaftConnection {
+    type SnapshotData = SnapshotFiles;
+
+    /// Sends a heartbeat. Entries go through [`pipeline`].
+    async fn append_entries(
+        &mut self,
+        request: AppendEntriesRequest,
+        option: RPCOption,
+    ) -> Result<AppendResult, RPCError<TypeConfig>> {
+        until_not_quiet(self.is_quiet.clone()).await;
+        let frame = join(&codec::encode_append(&request));
+        let timeout = HEARTBEAT_TIMEOUT.max(option.hard_ttl());
+        let response = self.call(self.appends, KIND_APPEND, frame, timeout, RPCTypes::AppendEntries).await?;
+        self.settle(&request, response)
+    }
 
     fn stream_append<'s, S>(
         &'s mut self,
@@ -212,8 +260,10 @@ impl RaftNetworkV2<TypeConfig> for RaftConnection {
         if self.appends == CallChannel::Control {
             return stream_append_sequential(self, requests, option);
         }
-        let requests = coalesce(requests, self.target, self.urgent_commit.clone(), Holding::DEFAULT).boxed();
-        stream_append_sequential(self, requests, option)
+        let is_quiet = self.is_quiet.clone();
+        let requests = coalesce(requests, self.target, self.urgent_commit.clone(), Holding::DEFAULT)
+            .then(move |request| until_not_quiet(is_quiet.clone()).map(|()| request));
+        Box::pin(std::future::ready(Ok(pipeline(self, requests.boxed()).boxed())))
     }
 
     async fn vote(
@@ -261,7 +311,7 @@ impl RaftNetworkV2<TypeConfig> for RaftConnection {
         cancel: impl Future<Output = ReplicationClosed> + Send + 'static,
         _option: RPCOption,
     ) -> Result<SnapshotResponse, StreamingError<TypeConfig>> {
-        drop(self.is_quiet.wait_for(|is_quiet| !is_quiet).await);
+        until_not_quiet(self.is_quiet.clone()).await;
         // Only on the first attempt, so that retries to an absent member do not keep the log for it.
         let is_first = !std::mem::replace(&mut self.has_offered_snapshot, true);
         if is_first && self.catch_up_tracker.register(self.target, Instant::now()).await {

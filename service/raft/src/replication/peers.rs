@@ -13,6 +13,7 @@ use holdfast_storage::data_dir::{DataDir, OpenError};
 use holdfast_storage::snapshot_store::SnapshotStore;
 use holdfast_storage::state_db::StateDb;
 use openraft::async_runtime::watch::WatchReceiver;
+use tokio::task::unconstrained;
 use tokio_util::sync::CancellationToken;
 
 use crate::codec;
@@ -26,6 +27,7 @@ use crate::membership::connectivity::KIND_CONNECTIVITY;
 use crate::membership::level::{KIND_LEVEL, supported_level};
 use crate::membership::locations::KIND_LOCATIONS;
 use crate::milestones::{MILESTONES_KEY, Milestones};
+use crate::replication::append_order::{AppendOrder, Turn};
 use crate::replication::forward::{self, ForwardHandler, KIND_FORWARD};
 use crate::replication::network::{
     KIND_APPEND, KIND_DISK, KIND_PRE_VOTE, KIND_TRANSFER, KIND_VOTE, SnapshotHeader, encode_error,
@@ -47,6 +49,7 @@ pub struct RaftPeers {
     snapshots: Arc<SnapshotStore>,
     snapshot_receiver: SnapshotReceiver,
     log_regression: LogRegressionCheck,
+    append_order: AppendOrder,
     forwarded: Option<ForwardHandler>,
 }
 
@@ -56,7 +59,17 @@ impl RaftPeers {
         let counters = Arc::clone(&handle.inner.counters);
         let snapshot_receiver = SnapshotReceiver::new(Arc::clone(&data), Arc::clone(&snapshots), counters);
         let log_regression = LogRegressionCheck::new(handle.inner.log.clone());
-        Self { handle, pool, data, snapshots, snapshot_receiver, log_regression, forwarded: None }
+        let append_order = AppendOrder::default();
+        Self {
+            handle,
+            pool,
+            data,
+            snapshots,
+            snapshot_receiver,
+            log_regression,
+            append_order,
+            forwarded: None,
+        }
     }
 
     /// Also accepts forwarded client requests, and passes them to `handler`.
@@ -116,7 +129,9 @@ impl RaftPeers {
                 if channel == CallChannel::Control && request.entries.is_empty() {
                     return self.heartbeat(request).await;
                 }
-                self.append(request).await?
+                // Nothing has waited up to here, so this is still the order in which the appends were sent.
+                let turn = self.append_order.arrive(&request);
+                self.append(request, turn).await?
             }
             KIND_VOTE | KIND_PRE_VOTE => {
                 let mut request: VoteRequest = codec::decode(&[], payload)?;
@@ -161,9 +176,14 @@ impl RaftPeers {
     async fn append(
         &self,
         mut request: AppendEntriesRequest,
+        mut turn: Turn,
     ) -> Result<Bytes, Box<dyn std::error::Error + Send + Sync>> {
         let sent = request.entries.len();
+        let follows_log = turn.wait().await;
         if sent > 0 {
+            if !follows_log {
+                return Ok(encode_error(&"the preceding entries were not appended"));
+            }
             if self.handle.is_log_full() {
                 tokio::time::sleep(FULL_BACKOFF).await;
                 return Ok(encode_error(&"the Raft log is at its size limit"));
@@ -178,7 +198,15 @@ impl RaftPeers {
         let admitted = request.entries.len();
         let ids = request.prev_log_id.into_iter().chain(request.entries.iter().map(|entry| entry.log_id));
         self.handle.check_leader_log(request.vote, ids).await?;
-        let response = match self.raft().append_entries(request).await? {
+        // The first poll puts the request into openraft's queue, or in line for it. Only then does the next append continue.
+        let appending = unconstrained(self.raft().append_entries(request));
+        let passing = async move {
+            if admitted == sent {
+                turn.pass();
+            }
+        };
+        let (appended, ()) = tokio::join!(biased; appending, passing);
+        let response = match appended? {
             Ok(_) if admitted == 0 && sent > 0 => {
                 return Ok(encode_error(&"not enough free disk space to append to the Raft log"));
             }

@@ -7,15 +7,14 @@
 //!                  └── proposals that arrive while a group is in flight wait for the next one
 //! ```
 //!
-//! An entry is cheap, but each group costs a replication round. The next group therefore starts when the previous one
-//! has its results, so load makes groups larger rather than more frequent. Only a full group runs concurrently with
-//! another, which helps on slow disks and networks. There is no timer: a single proposal is appended immediately.
+//! [`BatchWindow`] decides when the next group starts. A proposal that finds none in flight is appended immediately.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use holdfast_core::domain::Applied;
+use holdfast_runtime::batch_window::{BatchLimits, BatchWindow};
 use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::errors::{ClientWriteError, Fatal};
 use openraft::impls::ProgressResponder;
@@ -26,8 +25,8 @@ use tokio::sync::{Notify, oneshot};
 use crate::types::{ApplyResponse, LeaderId, ProposalBytes, TypeConfig};
 use crate::{HoldfastRaft, ProposeError};
 
-/// The maximum number of groups in flight.
-const GROUPS_MAX: usize = 2;
+/// Groups are limited by their proposals and bytes in flight, not by their number.
+const GROUP_LIMITS: BatchLimits = BatchLimits::new(1, usize::MAX);
 /// The maximum number of proposals in a group, which bounds the latency of its first one.
 const GROUP_PROPOSALS_MAX: usize = 256;
 /// A group is closed at this size. Its last proposal may exceed it.
@@ -42,6 +41,7 @@ const IDLE_YIELDS_MAX: usize = 3;
 #[derive(Debug, Default)]
 pub(crate) struct Proposer {
     queue: Mutex<ProposalQueue>,
+    window: BatchWindow,
     /// Notified when a proposal is queued.
     pub(crate) queued: Notify,
 }
@@ -55,14 +55,15 @@ pub(crate) enum ProposalPriority {
     Normal,
 }
 
-/// Invariant: proposals are queued only while a group is in flight or a task is about to take them.
+/// Invariant: proposals are queued only while a task is about to take them.
 #[derive(Debug, Default)]
 struct ProposalQueue {
     high: VecDeque<QueuedProposal>,
     normal: VecDeque<QueuedProposal>,
     /// The total size of the queued proposals.
     bytes: usize,
-    groups: usize,
+    /// Whether a task is about to take the next group, or is passing one to openraft.
+    has_writer: bool,
     next_ticket: u64,
     /// The proposals of the previous group.
     last_group: usize,
@@ -71,16 +72,6 @@ struct ProposalQueue {
 impl ProposalQueue {
     fn waiting(&self) -> usize {
         self.high.len() + self.normal.len()
-    }
-
-    /// Whether the queued proposals fill a group.
-    fn fills_group(&self) -> bool {
-        self.waiting() >= GROUP_PROPOSALS_MAX || self.bytes >= GROUP_BYTES_MAX
-    }
-
-    /// Whether another group may start while `others` are in flight.
-    fn may_begin(&self, others: usize) -> bool {
-        others == 0 || (others < GROUPS_MAX && self.fills_group())
     }
 }
 
@@ -121,14 +112,26 @@ impl Proposer {
         let bytes = proposal.len();
         lane.push_back(QueuedProposal { ticket, proposal, term, response: sender });
         queue.bytes += bytes;
-        let begins_group = queue.may_begin(queue.groups);
-        queue.groups += usize::from(begins_group);
+        let had_writer = std::mem::replace(&mut queue.has_writer, true);
         drop(queue);
         self.queued.notify_waiters();
-        if begins_group {
-            tokio::spawn(write_groups(Arc::clone(self), raft.clone()));
+        if !had_writer {
+            self.spawn_writer(raft);
         }
         PendingProposal { proposer: self, ticket, response }
+    }
+
+    fn spawn_writer(self: &Arc<Self>, raft: &HoldfastRaft) {
+        tokio::spawn(write_group(Arc::clone(self), raft.clone()));
+    }
+
+    /// Leaves the proposals that are still queued to another task.
+    fn pass_on(self: &Arc<Self>, raft: &HoldfastRaft) {
+        let mut queue = self.queue.lock();
+        queue.has_writer = queue.waiting() > 0;
+        if queue.has_writer {
+            self.spawn_writer(raft);
+        }
     }
 
     /// Lets requests that are ready to be read join the next group.
@@ -161,14 +164,9 @@ impl Proposer {
         }
     }
 
-    /// Takes the next group. Returns `None`, after which the calling task must stop, if the queue is empty or left to
-    /// another task.
-    fn next_group(&self) -> Option<Vec<QueuedProposal>> {
+    /// Takes the next group, which is empty if all proposals were cancelled.
+    fn next_group(&self) -> Vec<QueuedProposal> {
         let mut queue = self.queue.lock();
-        if queue.waiting() == 0 || !queue.may_begin(queue.groups - 1) {
-            queue.groups -= 1;
-            return None;
-        }
         let mut group = Vec::new();
         let mut bytes = 0;
         while group.len() < GROUP_PROPOSALS_MAX && bytes < GROUP_BYTES_MAX {
@@ -178,7 +176,7 @@ impl Proposer {
         }
         queue.bytes -= bytes;
         queue.last_group = group.len();
-        Some(group)
+        group
     }
 }
 
@@ -211,33 +209,34 @@ impl Drop for PendingProposal<'_> {
     }
 }
 
-/// Appends groups until the queue is empty.
-async fn write_groups(proposer: Arc<Proposer>, raft: HoldfastRaft) {
-    loop {
-        proposer.gather().await;
-        let Some(group) = proposer.next_group() else { return };
-        let node_id = raft.metrics().borrow_watched().id;
-        let mut pending = Vec::with_capacity(group.len());
-        for QueuedProposal { proposal, term, response, .. } in group {
-            let (responder, result) = ProgressResponder::complete_only();
-            // The sender of a proposal from an earlier term may have retried it since, and reported a rejection. openraft
-            // checks the term together with the append.
-            let write = raft
-                .write(ProposalBytes(proposal))
-                .with_leader(LeaderId { term, node_id })
-                .responder(responder);
-            // Without a yield, so that openraft finds the whole group and merges it. An error drops the responder.
-            let _ = tokio::task::unconstrained(write.into_future()).await;
-            pending.push((response, result));
-        }
-        for (response, result) in pending {
-            let result = match result.await {
-                Ok(written) => Ok(written.map(Into::into)),
-                Err(_) => Err(Fatal::Stopped),
-            };
-            // The caller may have gone.
-            let _ = response.send(outcome(result));
-        }
+/// Appends the next group, and delivers its results.
+async fn write_group(proposer: Arc<Proposer>, raft: HoldfastRaft) {
+    proposer.window.wait(GROUP_LIMITS).await;
+    proposer.gather().await;
+    let group = proposer.next_group();
+    let bytes = group.iter().map(|queued| queued.proposal.len()).sum();
+    let _in_flight = proposer.window.start(group.len(), bytes);
+    let node_id = raft.metrics().borrow_watched().id;
+    let mut pending = Vec::with_capacity(group.len());
+    for QueuedProposal { proposal, term, response, .. } in group {
+        let (responder, result) = ProgressResponder::complete_only();
+        // The sender of a proposal from an earlier term may have retried it since, and reported a rejection. openraft
+        // checks the term together with the append.
+        let write =
+            raft.write(ProposalBytes(proposal)).with_leader(LeaderId { term, node_id }).responder(responder);
+        // Without a yield, so that openraft finds the whole group and merges it. An error drops the responder.
+        let _ = tokio::task::unconstrained(write.into_future()).await;
+        pending.push((response, result));
+    }
+    proposer.pass_on(&raft);
+
+    for (response, result) in pending {
+        let result = match result.await {
+            Ok(written) => Ok(written.map(Into::into)),
+            Err(_) => Err(Fatal::Stopped),
+        };
+        // The caller may have gone.
+        let _ = response.send(outcome(result));
     }
 }
 
@@ -263,22 +262,12 @@ pub(crate) fn outcome(
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use bytes::Bytes;
     use tokio::sync::oneshot;
 
     use super::{
-        GROUP_BYTES_MAX, GROUP_PROPOSALS_MAX, GROUPS_MAX, PendingProposal, ProposeError, Proposer,
-        QueuedProposal,
+        GROUP_BYTES_MAX, GROUP_PROPOSALS_MAX, PendingProposal, ProposeError, Proposer, QueuedProposal,
     };
-
-    /// A proposer with one group in flight, so that new proposals stay queued.
-    fn busy() -> Arc<Proposer> {
-        let proposer = Arc::new(Proposer::default());
-        proposer.queue.lock().groups = 1;
-        proposer
-    }
 
     fn wait(proposer: &Proposer, ticket: u64, bytes: usize, frees: bool) -> PendingProposal<'_> {
         let (sender, response) = oneshot::channel();
@@ -294,70 +283,51 @@ mod tests {
         PendingProposal { proposer, ticket, response }
     }
 
-    fn tickets(proposer: &Proposer) -> Option<Vec<u64>> {
-        proposer.next_group().map(|group| group.iter().map(|waiting| waiting.ticket).collect())
+    fn tickets(proposer: &Proposer) -> Vec<u64> {
+        proposer.next_group().iter().map(|waiting| waiting.ticket).collect()
     }
 
     #[test]
     fn high_priority_proposals_go_first_and_each_priority_is_fifo() {
-        let proposer = busy();
+        let proposer = Proposer::default();
         let waiting: Vec<_> = (0..6).map(|ticket| wait(&proposer, ticket, 1, ticket % 3 == 2)).collect();
-        assert_eq!(tickets(&proposer), Some(vec![2, 5, 0, 1, 3, 4]));
-        assert_eq!(tickets(&proposer), None);
-        assert_eq!(proposer.queue.lock().groups, 0);
+        assert_eq!(tickets(&proposer), [2, 5, 0, 1, 3, 4]);
+        assert!(tickets(&proposer).is_empty());
         assert!(waiting.iter().all(|proposed| !proposed.cancel()), "they are in flight");
     }
 
     #[test]
     fn a_group_is_bounded_in_number_and_bytes() {
-        let proposer = busy();
+        let proposer = Proposer::default();
         let many = GROUP_PROPOSALS_MAX as u64 + 1;
         let _small: Vec<_> = (0..many).map(|ticket| wait(&proposer, ticket, 1, false)).collect();
-        assert_eq!(tickets(&proposer).unwrap().len(), GROUP_PROPOSALS_MAX);
-        assert_eq!(tickets(&proposer), Some(vec![many - 1]));
+        assert_eq!(tickets(&proposer).len(), GROUP_PROPOSALS_MAX);
+        assert_eq!(tickets(&proposer), [many - 1]);
         let _large: Vec<_> = (0..3).map(|ticket| wait(&proposer, ticket, GROUP_BYTES_MAX, false)).collect();
-        assert_eq!(tickets(&proposer), Some(vec![0]), "one that fills a group goes alone");
-    }
-
-    #[test]
-    fn only_a_full_group_runs_concurrently_with_another() {
-        for (number, bytes) in [(GROUP_PROPOSALS_MAX as u64, 1), (2, GROUP_BYTES_MAX / 2)] {
-            let proposer = busy();
-            let mut waiting: Vec<_> =
-                (1..number).map(|ticket| wait(&proposer, ticket, bytes, false)).collect();
-            assert!(!proposer.queue.lock().may_begin(1));
-            waiting.push(wait(&proposer, number, bytes, true));
-            assert!(proposer.queue.lock().may_begin(1) && !proposer.queue.lock().may_begin(GROUPS_MAX));
-            proposer.queue.lock().groups = 2;
-            assert_eq!(tickets(&proposer).unwrap().len(), waiting.len());
-            // Later proposals are left to the group that is still in flight.
-            let _late = wait(&proposer, number + 1, bytes, false);
-            assert_eq!((tickets(&proposer), proposer.queue.lock().groups), (None, 1));
-            assert_eq!((tickets(&proposer), proposer.queue.lock().bytes), (Some(vec![number + 1]), 0));
-        }
+        assert_eq!(tickets(&proposer), [0], "one that fills a group goes alone");
     }
 
     #[test]
     fn queued_proposals_are_rejected_on_quorum_loss_and_never_appended() {
-        let proposer = busy();
+        let proposer = Proposer::default();
         let waiting: Vec<_> = (0..4).map(|ticket| wait(&proposer, ticket, 9, ticket % 2 == 0)).collect();
         proposer.reject_queued();
         for mut proposed in waiting {
             assert_eq!(proposed.response.try_recv(), Ok(Err(ProposeError::NoQuorum)));
         }
         assert_eq!(proposer.queue.lock().bytes, 0);
-        assert_eq!(tickets(&proposer), None);
+        assert!(tickets(&proposer).is_empty());
     }
 
     #[test]
     fn a_cancelled_proposal_is_never_appended() {
-        let proposer = busy();
+        let proposer = Proposer::default();
         let [kept, cancelled, dropped, freeing] =
             [0, 1, 2, 3].map(|ticket| wait(&proposer, ticket, 1, ticket == 3));
         assert!(cancelled.cancel() && !cancelled.cancel());
         drop(dropped);
         drop(freeing);
-        assert_eq!(tickets(&proposer), Some(vec![0]));
+        assert_eq!(tickets(&proposer), [0]);
         drop(kept);
     }
 }

@@ -185,6 +185,7 @@ impl StateMachine {
             time: meta.time,
             level: meta.level,
             operating: self.machine.operating_state(),
+            has_expired_ids: self.machine.has_expired_ids(),
             at: Some(std::time::Instant::now()),
         });
     }

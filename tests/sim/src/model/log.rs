@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use holdfast_core::domain::{Applied, StateHash};
 use holdfast_core::{LeaderId, NodeId};
-use holdfast_raft::probe::{EntrySummary, RaftStep};
+use holdfast_raft::probe::{AppendFault, EntrySummary, RaftStep};
 
 use crate::cluster::host_of;
 use crate::coverage::Goal;
@@ -96,6 +96,9 @@ impl Log {
                 }
             }
             RaftStep::Truncated => Goal::LogTruncated.reach(),
+            RaftStep::InWindow(AppendFault::Failed) => Goal::AppendFailedInWindow.reach(),
+            RaftStep::InWindow(AppendFault::Rejected) => Goal::AppendRejectedInWindow.reach(),
+            RaftStep::InWindow(AppendFault::Delayed) => Goal::AppendDelayedInWindow.reach(),
             RaftStep::Committed(entry) => match self.committed.get(&entry.index) {
                 Some(first) => {
                     check!("agreement", *first == entry, "n{host} applies {entry:?} instead of {first:?}")

@@ -16,7 +16,7 @@ use crate::domain::machine::OldestTimes;
 use crate::domain::sessions::session::Session;
 use crate::domain::tables::key::{KeyRange, KeyReader};
 use crate::domain::{
-    ClaimRef, EndReason, Fault, LockRef, Rejection, Table, Tables, tables::key, tables::record,
+    ClaimRef, EndReason, Fault, LockRef, Meta, Rejection, Table, Tables, tables::key, tables::record,
 };
 use crate::limits::DROPPED_PER_ENTRY_MAX;
 use crate::{FencingToken, LogTime, Revision, SessionId};
@@ -135,6 +135,17 @@ impl ClaimTombstone {
     }
 }
 
+impl Meta {
+    /// Returns whether the oldest of `count` tombstones or idle locks, which is from `time`, is due for deletion.
+    pub(crate) fn is_droppable(&self, time: LogTime, count: u64) -> bool {
+        let settings = &self.settings;
+        let age_ms = self.time.ms_since(time);
+        let wanted = settings.tombstone_ms <= age_ms || settings.tombstones_max < count;
+        // The minimum age holds even above the limit, or a delayed request could bring an ended claim back.
+        count > 0 && wanted && settings.tombstone_ms_min <= age_ms
+    }
+}
+
 impl<T: Tables> Entry<'_, '_, T> {
     pub(crate) fn session_tombstone(&self, id: &SessionId) -> Result<Option<SessionTombstone>, Fault> {
         self.rows.read(Table::SessionTombstone, &key::session(id))
@@ -245,7 +256,7 @@ impl<T: Tables> Entry<'_, '_, T> {
     }
 
     fn oldest_aged(&mut self, index: Index) -> Result<Option<Age>, Fault> {
-        let row = self.rows.oldest(index, 1)?.pop();
+        let row = self.rows.first(index)?;
         row.map(|(key, value)| {
             record::open::<()>(Table::Age, &key, &value)?;
             Age::of_key(&key)
@@ -261,23 +272,15 @@ impl<T: Tables> Entry<'_, '_, T> {
         self.drop_events()
     }
 
-    fn is_droppable(&self, time: LogTime, count: u64) -> bool {
-        let settings = &self.meta.settings;
-        let age_ms = self.meta.time.ms_since(time);
-        let wanted = settings.tombstone_ms <= age_ms || settings.tombstones_max < count;
-        // The minimum age holds even above the limit, or a delayed request could bring an ended claim back.
-        count > 0 && wanted && settings.tombstone_ms_min <= age_ms
-    }
-
     fn drop_tombstones(&mut self) -> Result<(), Fault> {
         let mut left = DROPPED_PER_ENTRY_MAX;
-        while left > 0 && self.is_droppable(self.oldest.tombstone, self.meta.counters.tombstones) {
+        while left > 0 && self.meta.is_droppable(self.oldest.tombstone, self.meta.counters.tombstones) {
             let Some(oldest) = self.oldest_aged(Index::Tombstones)? else {
                 self.oldest.tombstone = OldestTimes::NEVER;
                 break;
             };
             self.oldest.tombstone = oldest.time;
-            if self.is_droppable(oldest.time, self.meta.counters.tombstones) {
+            if self.meta.is_droppable(oldest.time, self.meta.counters.tombstones) {
                 left -= self.drop_tombstone(&oldest, left)?;
             }
         }
@@ -376,7 +379,7 @@ impl<T: Tables> Entry<'_, '_, T> {
     /// too, because it costs as much.
     fn drop_idle_locks(&mut self) -> Result<(), Fault> {
         for _ in 0..DROPPED_PER_ENTRY_MAX {
-            if !self.is_droppable(self.oldest.idle_lock, self.meta.counters.idle_locks) {
+            if !self.meta.is_droppable(self.oldest.idle_lock, self.meta.counters.idle_locks) {
                 break;
             }
             let Some(oldest) = self.oldest_aged(Index::IdleLocks)? else {
@@ -384,7 +387,7 @@ impl<T: Tables> Entry<'_, '_, T> {
                 break;
             };
             self.oldest.idle_lock = oldest.time;
-            if self.is_droppable(oldest.time, self.meta.counters.idle_locks) {
+            if self.meta.is_droppable(oldest.time, self.meta.counters.idle_locks) {
                 self.drop_idle_lock(&oldest)?;
             }
         }

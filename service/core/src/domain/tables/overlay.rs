@@ -16,6 +16,8 @@ use crate::domain::{Changes, Fault, Row, RowVisitor, StateHash, Table, Tables};
 /// Maximum number of rows per read of the base. Every scan has to skip the base rows that the batch
 /// deleted, so a scan doubles its read size up to this limit.
 const FETCH_ROWS_MAX: usize = 256;
+/// The rows of an index that are read with its first one.
+const READ_AHEAD_ROWS: usize = 128;
 /// The memory of a changed row besides its key and value.
 const ROW_BYTES: usize = 64;
 
@@ -53,7 +55,6 @@ impl<'a, T: Tables> Overlay<'a, T> {
     /// Writes a row.
     pub(crate) fn put<R: Serialize>(&mut self, table: Table, key: Vec<u8>, record: &R) {
         let value = self.encoder.seal(table, &key, record);
-        self.low_water_marks.lower_to(table, &key);
         self.change(table, key, Some(value));
     }
 
@@ -61,7 +62,6 @@ impl<'a, T: Tables> Overlay<'a, T> {
     pub(crate) fn put_meta(&mut self, meta: &crate::domain::Meta) {
         let key = crate::domain::tables::key::META;
         let value = self.encoder.seal_as(meta.level.format(), Table::Meta, key, meta);
-        self.low_water_marks.lower_to(Table::Meta, key);
         self.change(Table::Meta, key.to_vec(), Some(value));
     }
 
@@ -82,6 +82,7 @@ impl<'a, T: Tables> Overlay<'a, T> {
 
     /// Every change of replicated state goes through this function.
     fn change(&mut self, table: Table, key: Vec<u8>, value: Option<Vec<u8>>) {
+        self.low_water_marks.on_change(table, &key, value.is_none());
         self.written_bytes += ROW_BYTES + key.len() + value.as_ref().map_or(0, Vec::len);
         match self.changes[table.index()].entry(key) {
             Entry::Vacant(row) => {
@@ -123,6 +124,17 @@ impl<'a, T: Tables> Overlay<'a, T> {
         let rows = record::rows(self, index.table(), &self.low_water_marks.range(index), limit)?;
         self.low_water_marks.raise(index, rows.first().map(|(first, _)| first.as_slice()));
         Ok(rows)
+    }
+
+    /// The first row of an index, for callers that delete one after the other.
+    pub(crate) fn first(&mut self, index: Index) -> Result<Option<Row>, Fault> {
+        if self.low_water_marks.first(index).is_none() {
+            let rows = self.oldest(index, READ_AHEAD_ROWS)?;
+            self.low_water_marks.keep(index, rows);
+        }
+        let first = self.low_water_marks.first(index).cloned();
+        self.low_water_marks.raise(index, first.as_ref().map(|(key, _)| key.as_slice()));
+        Ok(first)
     }
 
     /// Like [`Self::read`], for a row that is often below the first one of its index.

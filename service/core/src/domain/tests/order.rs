@@ -269,6 +269,30 @@ fn a_config_write_reads_and_writes_few_rows() {
     assert_eq!((counted.gets.get(), counted.scans.get()), (2, 0));
 }
 
+#[test]
+fn expired_ids_take_one_scan_for_a_hundred() {
+    let mut store = super::CheckedStore::founded();
+    for number in 0..200 {
+        store.outcome(release("l", &format!("claim-{number}"))).unwrap();
+    }
+    assert!(!store.machine.has_expired_ids());
+    let time = store.machine.meta().time.after_ms(store.machine.meta().settings.tombstone_ms);
+    let tick = Proposal { time, ..store.proposal(Command::Tick, None) };
+    let mut scans = Vec::new();
+    for left in [136, 72, 8, 0, 0] {
+        let counted = CountingTables { tables: &store.tables, gets: 0.into(), scans: 0.into() };
+        let mut machine = store.machine.clone();
+        machine.batch(&counted).apply(leader(), &tick).unwrap().outcome.unwrap();
+        scans.push(counted.scans.get());
+        store.apply_proposal(&tick).outcome.unwrap();
+        assert_eq!(store.machine.meta().counters.tombstones, left);
+        assert_eq!(store.machine.has_expired_ids(), left > 0);
+    }
+    // The last tick has deleted nothing, so it shows the scans that every tick makes.
+    let for_ids: u32 = scans.iter().map(|count| count - scans[4]).sum();
+    assert!(for_ids <= 3, "{scans:?}");
+}
+
 /// Tables that count their reads.
 struct CountingTables<'a> {
     tables: &'a MemoryTables,

@@ -8,8 +8,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use holdfast_core::domain::Level;
 use holdfast_core::{NodeId, Revision};
 use holdfast_raft::{ForwardError, Handle};
+use holdfast_runtime::batch_window::{BatchLimits, BatchWindow};
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, oneshot};
 use tokio::time::Instant;
@@ -20,6 +22,10 @@ use crate::service::route::ATTEMPT_TIMEOUT;
 
 /// Operations in one batch.
 const BATCH_OPERATIONS_MAX: usize = 256;
+/// The batches of small writes that overlap in one lane.
+const OVERLAPPING_BATCHES_MAX: usize = 64;
+/// A leader of an earlier level may run only 64 calls at once. Renewals would then wait behind the overlapping batches.
+const OVERLAP_LEVEL: Level = Level(6);
 /// A batch takes no further operation once it has this many bytes.
 const BATCH_BYTES_MAX: usize = 1 << 20;
 /// A larger operation shares no batch with small writes.
@@ -57,8 +63,8 @@ pub(in crate::service) enum Lane {
 impl Lane {
     const COUNT: usize = Self::Admin as usize + 1;
 
-    /// Returns the limits on batches in flight and on operations per batch. Together the lanes fit the window of one peer
-    /// connection, in calls and in bytes.
+    /// Returns the batches that start without waiting, and the limit on operations per batch. Together the lanes fit the window of
+    /// one peer connection, in calls and in bytes.
     const fn limits(self) -> (usize, usize) {
         match self {
             Self::ReadIndex => (1, usize::MAX),
@@ -69,6 +75,12 @@ impl Lane {
             Self::Query => (24, 1),
             Self::Admin => (8, 1),
         }
+    }
+
+    fn batch_limits(self, level: Level) -> BatchLimits {
+        let (immediate, _) = self.limits();
+        let overlaps = matches!(self, Self::Release | Self::Lock | Self::Write) && level >= OVERLAP_LEVEL;
+        BatchLimits::new(immediate, if overlaps { OVERLAPPING_BATCHES_MAX } else { immediate })
     }
 
     /// Returns the lane that an operation of this lane takes for a lock or session request.
@@ -96,10 +108,8 @@ type Queued = (Bytes, Option<String>, Option<oneshot::Sender<Forwarded>>);
 #[derive(Default)]
 struct LaneQueue {
     waiting: VecDeque<Queued>,
-    /// The tasks that send this lane's batches, one at a time each.
-    senders: usize,
-    /// Whether one of them is about to take a batch.
-    is_gathering: bool,
+    /// Whether a task is about to take a batch. Invariant: operations wait only while one is.
+    has_sender: bool,
 }
 
 /// The queues to one leader.
@@ -109,6 +119,7 @@ pub(super) struct LeaderLink {
     pub(super) term: u64,
     /// Not bounded here: each operation belongs to an admitted request.
     lanes: [Mutex<LaneQueue>; Lane::COUNT],
+    windows: [BatchWindow; Lane::COUNT],
     bulk_bytes: Semaphore,
     unsupported_until: Mutex<Option<Instant>>,
 }
@@ -120,6 +131,7 @@ impl LeaderLink {
             leader,
             term,
             lanes: Default::default(),
+            windows: Default::default(),
             bulk_bytes: Semaphore::new(BULK_BYTES_MAX),
             unsupported_until: Mutex::default(),
         }
@@ -156,54 +168,51 @@ impl LeaderLink {
         self.start_sender(lane, &mut queue);
     }
 
-    /// Starts another sender if operations wait, no sender is about to take them, and the lane may have one more.
+    /// Starts a sender if operations wait and none is about to take them.
     fn start_sender(self: &Arc<Self>, lane: Lane, queue: &mut LaneQueue) {
-        if !queue.waiting.is_empty() && !queue.is_gathering && queue.senders < lane.limits().0 {
-            queue.senders += 1;
-            queue.is_gathering = true;
-            tokio::spawn(Arc::clone(self).send_batches(lane));
+        if !queue.waiting.is_empty() && !queue.has_sender {
+            queue.has_sender = true;
+            tokio::spawn(Arc::clone(self).send_batch(lane));
         }
     }
 
-    async fn send_batches(self: Arc<Self>, lane: Lane) {
-        loop {
-            self.gather(lane).await;
-            let (mut operations, request_ids, results): (Vec<_>, Vec<_>, Vec<_>) =
-                self.take_batch(lane).into_iter().collect();
-            let is_shared = lane == Lane::ReadIndex;
-            if is_shared && !operations.is_empty() {
-                // The vote must be read after the batch is closed: it confirms the leader only for reads that arrived before it.
-                operations = vec![match self.raft.last_vote() {
-                    Some((follower, vote)) => encode_operation(&FollowerReadIndex { follower, vote }),
-                    None => encode_operation(&ReadIndex),
-                }];
-            }
-
-            if !operations.is_empty() {
-                let response = self
-                    .exchange(&ForwardedCall::Batch {
-                        operations,
-                        request_ids: request_ids.into_iter().flatten().collect(),
-                    })
-                    .await;
-                for (at, result) in results.into_iter().enumerate() {
-                    let forwarded = response.as_ref().map_err(|error| *error).and_then(|batch| {
-                        let encoded = batch.results.get(if is_shared { 0 } else { at });
-                        Ok((encoded.ok_or(ForwardError::NoResponse)?.clone(), batch.revision))
-                    });
-                    // The request may be gone.
-                    drop(result.map(|result| result.send(forwarded)));
-                }
-            }
-
-            // The check and the exit share one lock with `enqueue`, so no operation is left without a sender.
-            let mut queue = self.lanes[lane as usize].lock();
-            if queue.waiting.is_empty() || queue.is_gathering {
-                queue.senders -= 1;
-                return;
-            }
-            queue.is_gathering = true;
+    async fn send_batch(self: Arc<Self>, lane: Lane) {
+        let window = &self.windows[lane as usize];
+        window.wait(lane.batch_limits(self.raft.cluster_level())).await;
+        self.gather(lane).await;
+        let (mut operations, request_ids, results): (Vec<_>, Vec<_>, Vec<_>) =
+            self.take_batch(lane).into_iter().collect();
+        let _in_flight = window.start(operations.len(), operations.iter().map(Bytes::len).sum());
+        self.pass_on(lane);
+        if operations.is_empty() {
+            return;
         }
+
+        let is_shared = lane == Lane::ReadIndex;
+        if is_shared {
+            // The vote must be read after the batch is closed: it confirms the leader only for reads that arrived before it.
+            operations = vec![match self.raft.last_vote() {
+                Some((follower, vote)) => encode_operation(&FollowerReadIndex { follower, vote }),
+                None => encode_operation(&ReadIndex),
+            }];
+        }
+        let request_ids = request_ids.into_iter().flatten().collect();
+        let response = self.exchange(&ForwardedCall::Batch { operations, request_ids }).await;
+        for (at, result) in results.into_iter().enumerate() {
+            let forwarded = response.as_ref().map_err(|error| *error).and_then(|batch| {
+                let encoded = batch.results.get(if is_shared { 0 } else { at });
+                Ok((encoded.ok_or(ForwardError::NoResponse)?.clone(), batch.revision))
+            });
+            // The request may be gone.
+            drop(result.map(|result| result.send(forwarded)));
+        }
+    }
+
+    /// Leaves the operations that still wait to another sender.
+    fn pass_on(self: &Arc<Self>, lane: Lane) {
+        let mut queue = self.lanes[lane as usize].lock();
+        queue.has_sender = false;
+        self.start_sender(lane, &mut queue);
     }
 
     /// Lets the requests that are ready to be read join the next batch.
@@ -221,7 +230,7 @@ impl LeaderLink {
         }
     }
 
-    fn take_batch(self: &Arc<Self>, lane: Lane) -> Vec<Queued> {
+    fn take_batch(&self, lane: Lane) -> Vec<Queued> {
         let mut queue = self.lanes[lane as usize].lock();
         let mut batch = Vec::new();
         let mut bytes = 0;
@@ -235,9 +244,6 @@ impl LeaderLink {
                 batch.push((operation, request_id, result));
             }
         }
-
-        queue.is_gathering = false;
-        self.start_sender(lane, &mut queue);
         batch
     }
 
