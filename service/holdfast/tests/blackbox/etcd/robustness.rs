@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Context as _, Result, ensure};
 use holdfast_tests::harness::{
     Binary, Cluster, FaultMix, Nemesis, Network, NodeOptions, Schedule, Scratch, Shell, soak,
 };
@@ -121,18 +121,12 @@ async fn etcd_passes_too() -> Result<()> {
     Ok(())
 }
 
-/// A bug that needs a race may take several rounds.
 async fn is_caught(bug: &str, traffic: &str, parts: &[&str]) -> Result<()> {
-    for _ in 0..20 {
-        let cluster = start_with_bug(3, bug).await?;
-        let (addresses, source) = prepare(&cluster).await?;
-        let verdict = judge(&addresses, &source, traffic, async { Ok(()) }).await?;
-        if !verdict.starts_with("passed") {
-            ensure!(parts.iter().any(|part| verdict.starts_with(&format!("failed: {part}"))), "{verdict}");
-            return Ok(());
-        }
-    }
-    bail!("{bug} was not noticed")
+    let cluster = start_with_bug(3, bug).await?;
+    let (addresses, source) = prepare(&cluster).await?;
+    let verdict = judge(&addresses, &source, traffic, async { Ok(()) }).await?;
+    ensure!(parts.iter().any(|part| verdict.starts_with(&format!("failed: {part}"))), "{verdict}");
+    Ok(())
 }
 
 #[tokio::test]
@@ -143,6 +137,6 @@ async fn a_range_that_ignores_its_revision_is_caught() -> Result<()> {
 
 #[tokio::test]
 #[ignore = "needs an outside program: make test-ecosystem"]
-async fn progress_that_overtakes_events_is_caught() -> Result<()> {
-    is_caught("etcd-progress-early", "kubernetes", &["watch"]).await
+async fn a_watch_that_loses_events_is_caught() -> Result<()> {
+    is_caught("etcd-watch-loses-event", "put", &["watch"]).await
 }

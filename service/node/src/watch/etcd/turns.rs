@@ -115,15 +115,19 @@ impl EtcdWatchers {
             subscription.resume(&mut watcher.cursor);
             let advanced = watcher.advance(&self.feed, &self.raft, self.progress_at, &mut examined).await;
             // Access is checked after the read, which can wait for long, so that no event is sent after a revocation.
-            let (events, has_more) = match advanced.and_then(|advanced| (watcher.check)().map(|()| advanced))
-            {
-                Ok(advanced) => advanced,
-                Err(error) => {
-                    self.remove(id);
-                    self.feed.counters().count_frame(FrameKind::Error);
-                    return Some(EtcdUpdate::Ended(id, error));
-                }
-            };
+            let (mut events, has_more) =
+                match advanced.and_then(|advanced| (watcher.check)().map(|()| advanced)) {
+                    Ok(advanced) => advanced,
+                    Err(error) => {
+                        self.remove(id);
+                        self.feed.counters().count_frame(FrameKind::Error);
+                        return Some(EtcdUpdate::Ended(id, error));
+                    }
+                };
+
+            if events.len() > 1 && seeded_bugs::active(SeededBug::EtcdWatchLosesEvent) {
+                events.pop();
+            }
 
             // Parking fails if the feed has moved on since the read. The watcher then stays active, because no wakeup would come.
             if !has_more
