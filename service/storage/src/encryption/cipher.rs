@@ -15,9 +15,9 @@
 
 use std::sync::Arc;
 
-use chacha20poly1305::{AeadInOut as _, KeyInit as _, XChaCha20Poly1305};
 use holdfast_core::domain::KeyFingerprint;
 use holdfast_runtime::keys::SecretKey;
+use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, Nonce, UnboundKey};
 
 use crate::wal_check::Database;
 
@@ -55,15 +55,12 @@ fn write_associated_data(out: &mut Vec<u8>, prefix: &[u8], database: Database, k
 /// One key, ready for use.
 pub(super) struct Cipher {
     pub(super) fingerprint: KeyFingerprint,
-    aead: XChaCha20Poly1305,
+    key: SecretKey,
 }
 
 impl Cipher {
     pub(super) fn new(key: &SecretKey) -> Self {
-        Self {
-            fingerprint: KeyFingerprint(key.fingerprint()),
-            aead: XChaCha20Poly1305::new(key.for_storage().bytes().into()),
-        }
+        Self { fingerprint: KeyFingerprint(key.fingerprint()), key: key.for_storage() }
     }
 
     pub(super) const fn id(&self) -> [u8; 4] {
@@ -71,18 +68,28 @@ impl Cipher {
         id
     }
 
+    /// Returns the key and the nonce with which ChaCha20-Poly1305 is XChaCha20-Poly1305 under `nonce`. `ring` has only the former,
+    /// but is several times as fast on short values as the libraries that have both.
+    fn for_nonce(&self, nonce: &[u8; NONCE_BYTES]) -> (LessSafeKey, Nonce) {
+        let [input @ .., _, _, _, _, _, _, _, _] = nonce;
+        let subkey = chacha20::hchacha::<chacha20::R20>(self.key.bytes().into(), input.into());
+        let subkey = UnboundKey::new(&CHACHA20_POLY1305, &subkey).expect("HChaCha20 returns a whole key");
+        let mut short = [0; 12];
+        short[4..].copy_from_slice(&nonce[input.len()..]);
+        (LessSafeKey::new(subkey), Nonce::assume_unique_for_key(short))
+    }
+
     /// Returns `None` unless this key has encrypted the value for this row.
     pub(super) fn decrypt(&self, database: Database, key: &[u8], stored: &[u8]) -> Option<Vec<u8>> {
         let (prefix, rest) = stored.split_first_chunk::<PREFIX_BYTES>()?;
-        let (nonce, rest) = rest.split_first_chunk::<NONCE_BYTES>()?;
-        let (ciphertext, tag) = rest.split_last_chunk::<TAG_BYTES>()?;
+        let (nonce, sealed) = rest.split_first_chunk::<NONCE_BYTES>()?;
         let mut associated = Vec::with_capacity(PREFIX_BYTES + 1 + key.len());
         write_associated_data(&mut associated, prefix, database, key);
 
-        let mut text = ciphertext.to_vec();
-        self.aead
-            .decrypt_inout_detached(nonce.into(), &associated, text.as_mut_slice().into(), tag.into())
-            .ok()?;
+        let mut text = sealed.to_vec();
+        let (subkey, nonce) = self.for_nonce(nonce);
+        let length = subkey.open_in_place(nonce, Aad::from(associated), &mut text).ok()?.len();
+        text.truncate(length);
         if prefix[0] != FORMAT_COMPRESSED {
             return Some(text);
         }
@@ -129,8 +136,36 @@ impl RowEncryptor {
         stored.extend_from_slice(compressed.as_deref().unwrap_or(value));
 
         let text = &mut stored[PREFIX_BYTES + NONCE_BYTES..];
-        let tag = cipher.aead.encrypt_inout_detached(&nonce.into(), associated, text.into());
-        stored.extend_from_slice(&tag.expect("a row is far shorter than what the cipher can take"));
+        let (subkey, nonce) = cipher.for_nonce(&nonce);
+        let tag = subkey.seal_in_place_separate_tag(nonce, Aad::from(associated), text);
+        stored.extend_from_slice(tag.expect("a row is far shorter than what the cipher can take").as_ref());
         stored
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use chacha20poly1305::aead::{Aead as _, Payload};
+    use chacha20poly1305::{KeyInit as _, XChaCha20Poly1305};
+    use holdfast_runtime::keys::KeyRing;
+
+    use super::*;
+
+    #[test]
+    fn the_cipher_agrees_with_another_implementation() {
+        let keys: KeyRing = format!("{}=", "A".repeat(43)).parse().unwrap();
+        let key = keys.first();
+        let other = XChaCha20Poly1305::new(key.for_storage().bytes().into());
+        let cipher = Arc::new(Cipher::new(key));
+        let mut encryptor = RowEncryptor::new(Arc::clone(&cipher), Database::Log);
+        for length in (0..300).chain([70_000]) {
+            let value = vec![7; length];
+            let stored = encryptor.encrypt(b"row", &value);
+            let (prefix, rest) = stored.split_at(PREFIX_BYTES);
+            let (nonce, sealed) = rest.split_first_chunk::<NONCE_BYTES>().unwrap();
+            let payload = Payload { msg: &value, aad: &[prefix, b"lrow"].concat() };
+            assert_eq!(sealed, other.encrypt(nonce.into(), payload).unwrap());
+            assert_eq!(cipher.decrypt(Database::Log, b"row", stored), Some(value));
+        }
     }
 }
