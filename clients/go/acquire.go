@@ -63,7 +63,7 @@ func (a acquisition) run(ctx context.Context) (*claim, error) {
 func (a acquisition) queueOnce(ctx context.Context) (held *claim, hasEnded bool, err error) {
 	c, err := a.newClaim(ctx)
 	if err != nil {
-		return nil, isSessionGone(err), err
+		return nil, false, err
 	}
 	// This is deferred so that a panic in the program's logger or context leaves no claim behind either.
 	defer func() {
@@ -105,13 +105,16 @@ func (a acquisition) newClaim(ctx context.Context) (*claim, error) {
 	}
 	c.path = a.path(a.parent...) + "/" + c.id
 	if c.ownsSession {
-		// A claim with ttl_ms would save this request. But the program can put other locks into the claim's session, and
-		// a forced release of that claim would then free them all before their holders know.
-		err := a.outlastOutage(ctx, func() (err error) {
-			c.session, err = a.newSession(ctx, SessionOptions{TTL: a.ttl}, false)
-			return err
-		})
-		if err != nil {
+		// The claim's first request creates the session. One from ttl_ms would not do: the program can put other locks into
+		// it, and a forced release of the claim would then free them all before their holders know.
+		c.session = a.describeSession(SessionOptions{TTL: a.ttl})
+		if c.session.ttl <= 2*leaseMargin {
+			// Such a lease would end before the claim is sent. The server's error names the limits of a TTL.
+			if err := c.session.create(ctx); err != nil {
+				return nil, err
+			}
+		}
+		if err := c.session.start(ctx, a.now(), false); err != nil {
 			return nil, err
 		}
 	}

@@ -108,6 +108,9 @@ func (c *claim) awaitEnd(ctx context.Context) {
 
 // delete ends a stopped session on the server, unless that would take a lock from running work.
 func (s *Session) delete(ctx context.Context, timeout time.Duration) error {
+	if !s.mayExist.Load() {
+		return nil
+	}
 	r := s.transport.deletion(s.path(), timeout)
 	for key := range s.claims.Range {
 		switch c := key.(*claim); {

@@ -27,51 +27,91 @@ type SessionOptions struct {
 // Session owns locks and ephemeral keys. It is renewed in the background every fifth of its TTL, until it
 // is closed or lost.
 type Session struct {
-	transport     *transport
-	id, clusterID string
-	ttl           time.Duration
-	lockDelay     time.Duration
-	lease         *lease
-	ctx           context.Context // ends before the lease while the session is closing
-	claims        sync.Map        // the set of each *claim that has not ended
-	deleted       atomic.Bool     // by any of the calls that close it
-	sendsHolding  atomic.Bool     // whether it is Independent, and no node has rejected the field "holding"
+	transport    *transport
+	id           string
+	settings     map[string]any         // the body that creates it
+	createdBy    atomic.Pointer[string] // the id of its cluster, once a response has shown that it exists
+	ttl          time.Duration
+	lockDelay    time.Duration
+	lease        *lease
+	ctx          context.Context // ends before the lease while the session is closing
+	claims       sync.Map        // the set of each *claim that has not ended
+	deleted      atomic.Bool     // by any of the calls that close it
+	mayExist     atomic.Bool     // whether a request may have created it
+	sendsHolding atomic.Bool     // whether it is Independent, and no node has rejected the field "holding"
 }
 
 // NewSession creates a session. ctx limits only this call.
 func (c *Client) NewSession(ctx context.Context, options SessionOptions) (*Session, error) {
-	return c.newSession(ctx, options, true)
-}
-
-func (c *Client) newSession(ctx context.Context, options SessionOptions, startsLease bool) (*Session, error) {
-	s := &Session{transport: c.transport, id: randomID(), ttl: cmp.Or(options.TTL, 15*time.Second).Truncate(time.Millisecond)}
-	s.sendsHolding.Store(options.Independent)
-	fields := map[string]any{"ttl_ms": s.ttl.Milliseconds(), "lock_delay_ms": milliseconds(options.LockDelay)}
-	fields["name"] = cmp.Or(options.Name, clientName())
+	s := c.describeSession(options)
 	// The id is new, so the session is younger than the first attempt, whichever attempt created it.
 	renewedAt := c.now()
-	r := request{method: http.MethodPut, path: s.path(), header: jsonHeader(), body: encode(fields), hedge: overdueAfter}
-	reply, err := c.call(ctx, r)
+	err := s.create(ctx)
+	if err == nil && c.now()-renewedAt > s.ttl/3 {
+		renewedAt, _, err = s.send(ctx, s.keepaliveRequest(false))
+	}
+	if err == nil {
+		err = s.start(ctx, renewedAt, true)
+	}
 	if err != nil {
 		return nil, err
 	}
-	if _, err := s.decodeView(reply); err != nil {
-		return nil, err
-	}
-	s.clusterID = reply.clusterID()
-	if startsLease && c.now()-renewedAt > s.ttl/3 {
-		if renewedAt, _, err = s.send(ctx, s.keepaliveRequest(false)); err != nil {
-			return nil, err
-		}
-	}
-	s.lease = newLease(ctx, c.transport, s.ttl, renewedAt, startsLease)
-	s.lockDelay = options.LockDelay
-	s.ctx, _ = s.lease.track(ctx, nil)
-	if !c.renewer.add(s) {
-		_ = s.close(ErrClosed, cleanUpTimeout) // it owns nothing, so it may as well expire
-		return nil, &Error{Applied: AppliedNo, cause: ErrClosed}
-	}
 	return s, nil
+}
+
+// describeSession returns a session that the server does not have yet.
+func (c *Client) describeSession(options SessionOptions) *Session {
+	s := &Session{transport: c.transport, id: randomID(), lockDelay: options.LockDelay}
+	s.ttl = cmp.Or(options.TTL, 15*time.Second).Truncate(time.Millisecond)
+	s.sendsHolding.Store(options.Independent)
+	s.settings = map[string]any{
+		"ttl_ms":        s.ttl.Milliseconds(),
+		"lock_delay_ms": milliseconds(options.LockDelay),
+		"name":          cmp.Or(options.Name, clientName()),
+	}
+	return s
+}
+
+// create creates the session with a request of its own.
+func (s *Session) create(ctx context.Context) error {
+	r := request{method: http.MethodPut, path: s.path(), header: jsonHeader(), body: encode(s.settings), hedge: overdueAfter}
+	reply, err := s.transport.call(ctx, r)
+	s.noteAttempt(err)
+	if err != nil {
+		return err
+	}
+	if _, err := s.decodeView(reply); err != nil {
+		return err
+	}
+	s.markCreated(reply)
+	return nil
+}
+
+// noteAttempt records the result of a call that creates the session. That stays when a claim is rejected, so only a call
+// that no node has accepted leaves none behind.
+func (s *Session) noteAttempt(err error) {
+	var e *Error
+	if !errors.As(err, &e) || e.Applied != AppliedNo || e.Status > http.StatusUnauthorized && e.Status < 500 {
+		s.mayExist.Store(true)
+	}
+}
+
+func (s *Session) markCreated(reply *response) {
+	clusterID := reply.clusterID()
+	s.createdBy.CompareAndSwap(nil, &clusterID)
+}
+
+func (s *Session) isCreated() bool { return s.createdBy.Load() != nil }
+
+// start begins the renewals. No request that creates the session was sent before renewedAt.
+func (s *Session) start(ctx context.Context, renewedAt time.Duration, startsLease bool) error {
+	s.lease = newLease(ctx, s.transport, s.ttl, renewedAt, startsLease)
+	s.ctx, _ = s.lease.track(ctx, nil)
+	if !s.transport.renewer.add(s) {
+		_ = s.close(ErrClosed, cleanUpTimeout) // it owns nothing, so it may as well expire
+		return &Error{Applied: AppliedNo, cause: ErrClosed}
+	}
+	return nil
 }
 
 // ID returns the session id.
@@ -139,12 +179,14 @@ func (s *Session) renew(ctx context.Context, persistent bool) error {
 
 // renewBy sends a keepalive, and updates the lease with the result.
 func (s *Session) renewBy(ctx context.Context, r request) error {
+	// A keepalive can overtake the claim that creates its session.
+	createdBy := s.createdBy.Load()
 	sentAt, claims, err := s.send(ctx, r)
 	var e *Error
 	if err == nil {
 		s.lease.renew(sentAt, claims)
-	} else if errors.As(err, &e) && isSessionGone(e) {
-		if e.clusterID != "" && s.clusterID != "" && e.clusterID != s.clusterID {
+	} else if createdBy != nil && errors.As(err, &e) && isSessionGone(e) {
+		if e.clusterID != "" && *createdBy != "" && e.clusterID != *createdBy {
 			s.lease.end(ErrClusterChanged)
 		}
 		s.lease.end(ErrSessionEnded)

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"maps"
 	"net/http"
+	"strings"
 	"time"
 )
 
@@ -20,10 +21,21 @@ func (a acquisition) hasTime() bool { return !a.limited || time.Until(a.waitEnd)
 // put makes one call of a wait. All have the same claim id, which keeps the claim's place.
 func (a acquisition) put(ctx context.Context, c *claim) (*response, error) {
 	reply, err := a.call(ctx, a.request(c))
+	c.session.noteAttempt(err)
 	var e *Error
 	failed := errors.As(err, &e)
 	// Only a definite rejection of every attempt leaves no claim behind that could still be granted.
 	c.mayExist = c.mayExist || !failed || e.Applied != AppliedNo
+	if err == nil {
+		c.session.markCreated(reply)
+	}
+	// Releases up to 0.3.0 lack the field.
+	if failed && strings.HasPrefix(e.pointer, "/new_session") && !c.session.isCreated() {
+		if err := c.session.create(ctx); err != nil {
+			return nil, err
+		}
+		return a.put(ctx, c)
+	}
 	if failed && e.Code == "invalid-field" && e.pointer == "/holding" {
 		c.session.sendsHolding.Store(false)
 		return a.put(ctx, c)
@@ -37,8 +49,15 @@ func (a acquisition) put(ctx context.Context, c *claim) (*response, error) {
 func (a acquisition) request(c *claim) request {
 	r := request{method: http.MethodPut, path: c.path, header: jsonHeader(), hedge: overdueAfter, continues: c.mayExist}
 	fields := map[string]any{"session": c.session.id}
+	if !c.session.isCreated() {
+		fields["new_session"] = c.session.settings
+	}
 	if a.waits() {
 		now, longest := time.Now(), min(callWaitMax, c.session.ttl/3)
+		if !c.session.isCreated() {
+			// A call that only queues shows soonest that a node is frozen.
+			longest = time.Millisecond
+		}
 		isLast := a.limited && !now.Add(longest).Before(a.waitEnd)
 		switch {
 		case isLast:

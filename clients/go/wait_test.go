@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"log/slog"
 	"net/http"
 	"net/url"
@@ -42,12 +43,18 @@ func TestAWaitIsMadeOfShortCalls(t *testing.T) {
 					var sent struct {
 						Wait        int  `json:"wait_ms"`
 						KeepWaiting bool `json:"keep_waiting"`
+						NewSession  any  `json:"new_session"`
 					}
 					if json.NewDecoder(r.Body).Decode(&sent) != nil {
 						return // a hedge that was cancelled
 					}
+					waitMax, keepWaiting := c.waitMax, c.keepWaiting
+					if sent.NewSession != nil {
+						// This call only queues, so that it is hedged early.
+						waitMax, keepWaiting = 1, true
+					}
 					_, isKnown := paths.LoadOrStore(r.URL.Path, nil)
-					if sent.Wait < 1 || sent.Wait > c.waitMax || sent.KeepWaiting != c.keepWaiting || isKnown != (calls.Load() > 0) {
+					if sent.Wait < 1 || sent.Wait > waitMax || sent.KeepWaiting != keepWaiting || isKnown != (calls.Load() > 0) {
 						t.Errorf("sent %s %+v", r.URL.Path, sent)
 					}
 					if calls.Add(1) < 3 && sent.KeepWaiting {
@@ -81,7 +88,6 @@ func TestOnlyARefusalOrItsLimitEndsAWait(t *testing.T) {
 		"lost responses":        {path: "/claims/", fault: dropConnection},
 		"full queue":            {path: "/claims/", fault: reject(429, "queue-full", "no", true)},
 		"full disk":             {path: "/claims/", fault: reject(507, "disk-reserve", "no", true)},
-		"before the session":    {path: "/sessions/", fault: noLeader},
 		"forbidden":             {"/claims/", reject(403, "forbidden", "no", false), time.Hour, ErrForbidden},
 		"limit in an outage":    {"/claims/", dropConnection, time.Millisecond, ErrOutcomeUnknown},
 		"response to the limit": {"/claims/", timedOut, time.Hour, ErrWaitTimeout},
@@ -196,5 +202,33 @@ func TestAGrantThatIsRevokedUnseenDoesNotEndAWait(t *testing.T) {
 	wantError(t, err, nil)
 	if len(s.deleted) == 0 || <-s.deleted == lock.Session().ID() {
 		t.Fatal("the revoked grant was used")
+	}
+}
+
+func TestAClaimCreatesItsSessionUnlessTheNodeLacksTheField(t *testing.T) {
+	for knowsField, want := range map[bool]string{
+		true:  "PUT claim+session, DELETE session",
+		false: "PUT claim+session, PUT session, PUT claim, DELETE session",
+	} {
+		var seen lines
+		client := mockClient(t, func(w http.ResponseWriter, r *http.Request) {
+			kind := "session"
+			if strings.Contains(r.URL.Path, "/claims/") {
+				kind = "claim"
+			}
+			if strings.Contains(string(must(io.ReadAll(r.Body))), "new_session") {
+				kind += "+session"
+			}
+			fmt.Fprintf(&seen, "%s %s", r.Method, kind)
+			if kind == "claim+session" && !knowsField {
+				w.WriteHeader(http.StatusUnprocessableEntity)
+				fmt.Fprint(w, `{"status":422,"code":"invalid-field","applied":"no","pointer":"/new_session"}`)
+				return
+			}
+			fmt.Fprint(w, `{"ttl_ms":3600000,"state":"held","fencing_token":7}`)
+		})
+		client.now = stoppedClock
+		check(must(client.Lock(testContext(t), "a")).Release())
+		wantText(t, seen.String(), want)
 	}
 }

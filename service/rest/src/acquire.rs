@@ -13,6 +13,7 @@ use http::StatusCode;
 use serde::Serialize;
 
 use crate::error::{self, ApiError};
+use crate::new_session::NewSession;
 use crate::request::Context;
 use crate::{App, respond};
 
@@ -32,20 +33,28 @@ pub(super) async fn acquire(
     context: &Context,
     acquisition: Acquisition,
     kind: AcquireKind,
+    new_session: Option<NewSession>,
     sent: &(impl Serialize + Sync),
 ) -> Result<Response, ApiError> {
     context.relay.shrink_body(sent);
     let claim = acquisition.claim().claim;
     let label = acquisition.label().to_owned();
     let locks = acquisition.locks();
-    let acquired = match kind {
-        AcquireKind::Repeatable => app.service.acquire(&context.caller, acquisition).await,
-        AcquireKind::After(released) => {
-            Box::pin(app.service.requeue(&context.caller, released, acquisition)).await
+    let kind = &kind;
+    let send = |acquisition| async move {
+        match kind {
+            AcquireKind::Repeatable => app.service.acquire(&context.caller, acquisition).await,
+            AcquireKind::After(released) => {
+                Box::pin(app.service.requeue(&context.caller, released.clone(), acquisition)).await
+            }
+            AcquireKind::Once => Box::pin(app.service.acquire_once(&context.caller, acquisition)).await,
         }
-        AcquireKind::Once => Box::pin(app.service.acquire_once(&context.caller, acquisition)).await,
     };
-    let Revised { value, revision } = acquired.map_err(|error| naming_hold(app, &locks, error.into()))?;
+    let acquired = match new_session {
+        Some(session) => Box::pin(session.create_with(app, context, || send(acquisition.clone()))).await,
+        None => send(acquisition).await.map_err(ApiError::from),
+    };
+    let Revised { value, revision } = acquired.map_err(|error| naming_hold(app, &locks, error))?;
     Ok(match value {
         Acquired::Held { session, remaining_ms, tokens, is_new } => {
             let status = if is_new { StatusCode::CREATED } else { StatusCode::OK };

@@ -7,6 +7,7 @@ use axum::extract::{Path, Request, State};
 use axum::response::Response;
 use axum::routing::{MethodRouter, post, put};
 use holdfast_api::claims::{ClaimMode, ClaimView, ContestKind, EndedClaim};
+use holdfast_api::sessions::SessionRequest;
 use holdfast_api::{ErrorCode, path};
 use holdfast_core::domain::{Acquire, ClaimOwner, ClaimRef, ClaimState, IfHeld, LockMode};
 use holdfast_core::{ClaimId, FencingToken, RESERVED_ID_PREFIX, SessionId, limits};
@@ -17,6 +18,7 @@ use crate::abandoned::ReleaseOnDrop;
 use crate::acquire::{self, AcquireKind, LiveClaim};
 use crate::error::{self, ApiError};
 use crate::lock_names::{claim_ref, kind_and_name, lock_ref};
+use crate::new_session::NewSession;
 use crate::request::{self, Context, in_range, invalid_field, short_text};
 use crate::{App, read, respond};
 
@@ -46,11 +48,19 @@ struct ClaimBody {
     #[serde(default)]
     keep_waiting: bool,
     label: Option<String>,
-    /// A request that is relayed to the first release must have neither this field nor the next.
+    /// A request that is relayed to the first release must have neither this field nor the later ones.
     #[serde(skip_serializing)]
     min_hold_ms: Option<u64>,
     #[serde(skip_serializing)]
     holding: Option<Vec<String>>,
+    #[serde(skip_serializing)]
+    new_session: Option<SessionRequest>,
+}
+
+impl ClaimBody {
+    fn take_new_session(&mut self, app: &App) -> Result<Option<NewSession>, ApiError> {
+        NewSession::parse(app, self.session.as_deref(), self.new_session.take())
+    }
 }
 
 /// The route of all claims of a lock, or of all candidates of an election.
@@ -86,9 +96,10 @@ async fn put_claim(
             "query: release names the new claim, but an id can be used only once",
         ));
     }
-    let (sent, _) = request::json::<ClaimBody>(&context, body).await?;
+    let (mut sent, _) = request::json::<ClaimBody>(&context, body).await?;
+    let session = sent.take_new_session(&app)?;
     let request = released.map_or(AcquireKind::Repeatable, AcquireKind::After);
-    acquire::acquire(&app, &context, acquisition(&app, claim, &sent)?, request, &sent).await
+    acquire::acquire(&app, &context, acquisition(&app, claim, &sent)?, request, session, &sent).await
 }
 
 /// `POST …/claims`: acquires the lock with an id that this node chooses before it forwards the request.
@@ -103,16 +114,18 @@ async fn create(
     let claim = ClaimRef { lock: lock_ref(kind, namespace, name)?, claim };
     let location = claim_path(&claim);
     let keyed = context.idempotency_key()?.is_some();
-    let (sent, _) = request::json::<ClaimBody>(&context, body).await?;
+    let (mut sent, _) = request::json::<ClaimBody>(&context, body).await?;
+    let session = sent.take_new_session(&app)?;
     context.relay.put_at(&location);
     let acquisition = acquisition(&app, claim.clone(), &sent)?;
     // Such a client asks to stay queued without a request, and can find the claim through its session.
     let outlives_request = sent.keep_waiting && sent.session.is_some();
     let result = if keyed || outlives_request {
-        acquire::acquire(&app, &context, acquisition, AcquireKind::Repeatable, &sent).await
+        acquire::acquire(&app, &context, acquisition, AcquireKind::Repeatable, session, &sent).await
     } else {
         let release_on_drop = ReleaseOnDrop::new(&app, &context, claim, &location);
-        let result = Box::pin(acquire::acquire(&app, &context, acquisition, AcquireKind::Once, &sent)).await;
+        let result =
+            Box::pin(acquire::acquire(&app, &context, acquisition, AcquireKind::Once, session, &sent)).await;
         release_on_drop.settle(context.relay.take_response().map_or(result, Ok)).await
     };
     // The id is derived from the idempotency key, so a claim conflict means that the key was reused.
@@ -133,8 +146,19 @@ pub(super) fn reserved(what: &str) -> ApiError {
 
 /// Validates the body of an acquire request.
 fn acquisition(app: &App, claim: ClaimRef, sent: &ClaimBody) -> Result<Acquisition, ApiError> {
-    let ClaimBody { session, ttl_ms, mode, permits, of, wait_ms, keep_waiting, label, min_hold_ms, holding } =
-        sent.clone();
+    let ClaimBody {
+        session,
+        ttl_ms,
+        mode,
+        permits,
+        of,
+        wait_ms,
+        keep_waiting,
+        label,
+        min_hold_ms,
+        holding,
+        new_session: _,
+    } = sent.clone();
     if session.is_none() && holding.is_some() {
         return Err(invalid_field(
             "/holding",

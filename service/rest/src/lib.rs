@@ -27,6 +27,7 @@ mod lock_sets;
 mod locks;
 mod markdown;
 mod namespaces;
+mod new_session;
 mod openapi;
 mod operating;
 mod ops;

@@ -7,6 +7,7 @@ use axum::extract::{Path, Request, State};
 use axum::response::Response;
 use holdfast_api::claims::EndedClaim;
 use holdfast_api::lock_sets::{LockSetView, SetLock};
+use holdfast_api::sessions::SessionRequest;
 use holdfast_core::domain::{AcquireSet, ClaimRef, LockMode, LockSetState};
 use holdfast_core::{ClaimId, LockName, NamespaceName, SessionId, limits};
 use holdfast_node::service::{Acquisition, GetLockSet, Revised};
@@ -15,10 +16,11 @@ use http::StatusCode;
 use crate::acquire::{self, LiveClaim};
 use crate::claims::{held_claims, if_held, lock_mode, reserved};
 use crate::error::{self, ApiError};
+use crate::new_session::NewSession;
 use crate::request::{self, Context, in_range, invalid_field, short_text};
 use crate::{App, read, respond};
 
-/// A [`LockSetRequest`](holdfast_api::lock_sets::LockSetRequest) and the later field, for which that public type has no room.
+/// A [`LockSetRequest`](holdfast_api::lock_sets::LockSetRequest) and the later fields, for which that public type has no room.
 #[derive(Clone, serde::Serialize, serde::Deserialize)]
 #[serde(deny_unknown_fields, expecting = "struct LockSetRequest")]
 struct LockSetBody {
@@ -29,9 +31,11 @@ struct LockSetBody {
     #[serde(default)]
     keep_waiting: bool,
     label: Option<String>,
-    /// A request that is relayed to the first release must not have this field.
+    /// A request that is relayed to the first release must have neither this field nor the next.
     #[serde(skip_serializing)]
     holding: Option<Vec<String>>,
+    #[serde(skip_serializing)]
+    new_session: Option<SessionRequest>,
 }
 
 fn parse_path((namespace, claim): (String, String)) -> Result<(NamespaceName, ClaimId), ApiError> {
@@ -68,7 +72,9 @@ pub(crate) async fn put(
         return Err(reserved("claim"));
     }
     let (sent, _) = request::json::<LockSetBody>(&context, body).await?;
-    let LockSetBody { session, locks: named, wait_ms, keep_waiting, label, holding } = sent.clone();
+    let LockSetBody { session, locks: named, wait_ms, keep_waiting, label, holding, new_session } =
+        sent.clone();
+    let new_session = NewSession::parse(&app, Some(&session), new_session)?;
     let acquire = AcquireSet {
         namespace,
         claim,
@@ -79,7 +85,7 @@ pub(crate) async fn put(
     };
     let acquisition =
         app.service.while_holding(Acquisition::Set(acquire), holding.map(held_claims).transpose()?);
-    acquire::acquire(&app, &context, acquisition, acquire::AcquireKind::Repeatable, &sent).await
+    acquire::acquire(&app, &context, acquisition, acquire::AcquireKind::Repeatable, new_session, &sent).await
 }
 
 /// `GET …/lock-sets/{claim}`: the set's state, for example after a lost response.

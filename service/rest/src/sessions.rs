@@ -24,7 +24,7 @@ use crate::read::{self, PageParams};
 use crate::request::{self, Context, in_range, invalid_field, short_text};
 use crate::{App, respond};
 
-fn spec(request: SessionRequest) -> Result<SessionSpec, ApiError> {
+pub(crate) fn spec(request: SessionRequest) -> Result<SessionSpec, ApiError> {
     let SessionRequest { ttl_ms, name, labels, lock_delay_ms } = request;
     Ok(SessionSpec {
         ttl_ms: in_range(

@@ -104,7 +104,7 @@ impl AcquireCall {
         if wait < self.wait.left { wait.min(FIRST_WAIT_MAX) } else { wait }
     }
 
-    fn call(&self, wait: Duration, is_last: bool) -> Call {
+    pub(super) fn call(&self, wait: Duration, is_last: bool) -> Call {
         let mut body = self.body.clone();
         if !wait.is_zero() {
             body["wait_ms"] = millis(wait).into();

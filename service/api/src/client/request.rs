@@ -2,6 +2,8 @@
 
 use std::{sync::Arc, time::Duration};
 
+use serde_json::json;
+
 use crate::{
     ErrorCode, Problem,
     claims::{ClaimMode, ClaimRequest, ClaimView, ContestKind, QueuedClaim},
@@ -26,6 +28,8 @@ use crate::{
     sessions::ClaimRef,
 };
 
+/// The errors after which a session and its claim are sent one by one.
+const UNSUPPORTED: [ErrorCode; 3] = [ErrorCode::InvalidField, ErrorCode::OutOfRange, ErrorCode::NotCaughtUp];
 /// The default TTL of a guard's own session.
 const TTL_DEFAULT: Duration = Duration::from_secs(15);
 /// The pause before a waiter whose claim or session has ended queues again.
@@ -60,6 +64,13 @@ struct Grant {
     session: String,
     locks: Vec<HeldLock>,
     reply: CallResponse,
+}
+
+/// A claim that was created with its session.
+struct SentClaim {
+    address: ClaimAddress,
+    /// `None` while it is queued.
+    grant: Option<Grant>,
 }
 
 impl Client {
@@ -178,7 +189,7 @@ impl LockRequest {
     /// `lock-held` without a wait, `wait-timeout` with one, or the errors of [`Client::put_claim`].
     pub async fn acquire(self) -> Result<LockGuard, ClientError> {
         if self.also.is_empty() || self.session.is_some() {
-            return Box::pin(self.acquire_in(self.session.as_ref(), Wait::start(self.wait))).await;
+            return Box::pin(self.acquire_in(self.session.as_ref(), None, Wait::start(self.wait))).await;
         }
         // The server creates no session for a lock set.
         let session = self.client.session(self.ttl);
@@ -201,12 +212,16 @@ impl LockRequest {
             let is_last = wait.is_over();
             let id = random_id();
             let mut clean_up = CleanUp::new(&self.client, path::session(&id), OnDrop::Delete);
-            let acquired = match Box::pin(settings.clone().start_generated(id, wait)).await {
-                Ok(session) => {
+            let acquired = match Box::pin(self.start_session(settings.clone(), id, wait)).await {
+                Ok((session, first)) => {
                     // The previous session may have survived an outage, with its claim. Only now can it be deleted.
                     drop(previous.take());
                     wait.update();
-                    Box::pin(self.acquire_in(Some(&session), wait)).await.map(|guard| (session, guard))
+                    Box::pin(self.acquire_in(Some(&session), first, wait)).await.map(|guard| (session, guard))
+                }
+                // The session stays when its claim is rejected.
+                Err(error) if error.code().is_some_and(|code| (402..500).contains(&code.status())) => {
+                    Err(error)
                 }
                 Err(error) => {
                     clean_up.settle(&error).await;
@@ -226,6 +241,37 @@ impl LockRequest {
             tokio::time::sleep(REQUEUE_PAUSE).await;
             wait.update();
         }
+    }
+
+    /// Creates a session, and in the same request the claim of a single lock. That request does not wait for the lock, because
+    /// nothing renews the session yet.
+    async fn start_session(
+        &self,
+        settings: SessionBuilder,
+        id: String,
+        wait: Wait,
+    ) -> Result<(Session, Option<SentClaim>), ClientError> {
+        let settings = settings.with_default_name();
+        if self.also.is_empty() && self.claim.is_none() {
+            let address = ClaimAddress::new(self.target.clone(), random_id());
+            let mut call = self.call(&address, Some(&id));
+            call.body["new_session"] = json!(settings.request());
+            if !self.min_hold.is_zero() {
+                call.body["min_hold_ms"] = millis(self.min_hold).into();
+            }
+            match self.client.during(wait).send(call.call(Duration::ZERO, wait.is_try())).await {
+                Ok(reply) => {
+                    let session = settings.start_after(id, &reply, wait).await?;
+                    let grant =
+                        (reply.wire.status != 202).then(|| self.grant_of(&address, reply)).transpose()?;
+                    return Ok((session, Some(SentClaim { address, grant })));
+                }
+                // Releases up to 0.3.0 lack the field, and a low cluster level the minimum hold.
+                Err(error) if error.code().is_some_and(|code| UNSUPPORTED.contains(&code)) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok((settings.start_generated(id, wait).await?, None))
     }
 
     /// Releases `held` as [`LockGuard::release`] does, and then [acquires](Self::acquire). For the same lock that is one
@@ -265,7 +311,12 @@ impl LockRequest {
     }
 
     /// Acquires the lock in this session or in one that the claim creates, and queues again whenever the claim has ended.
-    async fn acquire_in(&self, session: Option<&Session>, mut wait: Wait) -> Result<LockGuard, ClientError> {
+    async fn acquire_in(
+        &self,
+        session: Option<&Session>,
+        mut sent: Option<SentClaim>,
+        mut wait: Wait,
+    ) -> Result<LockGuard, ClientError> {
         if !self.also.is_empty() && (self.target.kind != ContestKind::Lock || !self.min_hold.is_zero()) {
             let detail = "a lock set cannot have a minimum hold or contain an election";
             return Err(Problem::new(ErrorCode::InvalidField, detail).into());
@@ -275,7 +326,7 @@ impl LockRequest {
             session.map(|session| session.users().join(self.target.with_siblings(&self.also), is_exclusive));
         loop {
             let is_last = wait.is_over();
-            let error = match self.claim_once(session, turn.as_ref(), wait).await {
+            let error = match self.claim_once(session, turn.as_ref(), sent.take(), wait).await {
                 Ok(guard) => return Ok(guard.with_turn(turn)),
                 Err(error) => error,
             };
@@ -294,11 +345,15 @@ impl LockRequest {
         &self,
         session: Option<&Session>,
         turn: Option<&SessionTurn>,
+        sent: Option<SentClaim>,
         wait: Wait,
     ) -> Result<LockGuard, ClientError> {
-        let claim = self.claim.clone().unwrap_or_else(random_id);
-        let address =
-            ClaimAddress { also: self.also.clone(), ..ClaimAddress::new(self.target.clone(), claim) };
+        let SentClaim { address, grant } = sent.unwrap_or_else(|| {
+            let claim = self.claim.clone().unwrap_or_else(random_id);
+            let address =
+                ClaimAddress { also: self.also.clone(), ..ClaimAddress::new(self.target.clone(), claim) };
+            SentClaim { address, grant: None }
+        });
         let on_drop = match session {
             Some(session) => OnDrop::DeleteIn(session.clone()),
             None if self.claim.is_some() => OnDrop::Keep,
@@ -306,9 +361,10 @@ impl LockRequest {
         };
         let mut clean_up = CleanUp::new(&self.client, address.path(), on_drop);
         let send = |left| Box::pin(self.send(&address, session, turn, left));
-        let granted = match session.zip(turn) {
-            Some((session, turn)) => while_live(session, turn.take(wait.left, send)).await,
-            None => send(wait.left).await,
+        let granted = match (grant, session.zip(turn)) {
+            (Some(grant), _) => Ok(grant),
+            (None, Some((session, turn))) => while_live(session, turn.take(wait.left, send)).await,
+            (None, None) => send(wait.left).await,
         };
         let grant = match granted {
             Ok(grant) => grant,
@@ -344,9 +400,12 @@ impl LockRequest {
             holding: turn.filter(|_| !wait.is_zero()).map(SessionTurn::holding),
             is_queued: turn.map(SessionTurn::queued_flag).unwrap_or_default(),
             ttl: Some(session.map_or(self.ttl, |session| session.lease().ttl())),
-            ..self.call(address, session)
+            ..self.call(address, session.map(Session::id))
         };
-        let reply = self.client.send_claim_with_hold(call, self.min_hold).await?;
+        self.grant_of(address, self.client.send_claim_with_hold(call, self.min_hold).await?)
+    }
+
+    fn grant_of(&self, address: &ClaimAddress, reply: CallResponse) -> Result<Grant, ClientError> {
         if self.also.is_empty() {
             if let ClaimView::Held(held) = read_json(&reply)?.value {
                 let lock = HeldLock { name: self.target.name.clone(), fencing_token: held.fencing_token };
@@ -360,9 +419,9 @@ impl LockRequest {
         Err(ClientError::Protocol { status: reply.wire.status, detail: ProtocolError::State })
     }
 
-    fn call(&self, address: &ClaimAddress, session: Option<&Session>) -> AcquireCall {
+    fn call(&self, address: &ClaimAddress, session: Option<&str>) -> AcquireCall {
         let (mode, permits, of) = self.share;
-        let session = session.map(|session| session.id().to_owned());
+        let session = session.map(ToOwned::to_owned);
         if let Some(session) = session.clone().filter(|_| !self.also.is_empty()) {
             let locks =
                 address.names().map(|name| SetLock { name: name.clone(), mode, permits, of }).collect();

@@ -23,6 +23,7 @@ use crate::{
         keepalives::{self, Participant},
         lease::{Lease, Lost},
         millis, random_id, read_json,
+        transport::CallResponse,
         turns::SessionUsers,
         wait::Wait,
     },
@@ -133,17 +134,40 @@ impl SessionBuilder {
     }
 
     /// Starts the session with an id that the client has generated, as part of a wait.
-    pub(super) async fn start_generated(mut self, id: String, wait: Wait) -> Result<Session, ClientError> {
-        self.name.get_or_insert_with(|| super::client_name().to_owned());
-        self.start_as(id, wait).await
+    pub(super) async fn start_generated(self, id: String, wait: Wait) -> Result<Session, ClientError> {
+        self.with_default_name().start_as(id, wait).await
     }
 
-    async fn start_as(self, id: String, wait: Wait) -> Result<Session, ClientError> {
-        let Self { client, ttl, name, labels, lock_delay, is_independent, .. } = self;
-        let lock_delay_ms = (!lock_delay.is_zero()).then(|| millis(lock_delay));
-        let request = SessionRequest { ttl_ms: Some(millis(ttl)), name, labels, lock_delay_ms };
-        let reply = client.during(wait).send_session(&id, &request).await?;
-        let ttl = Duration::from_millis(read_json::<SessionView>(&reply)?.value.ttl_ms);
+    pub(super) fn with_default_name(mut self) -> Self {
+        self.name.get_or_insert_with(|| super::client_name().to_owned());
+        self
+    }
+
+    /// Returns the body that creates the session.
+    pub(super) fn request(&self) -> SessionRequest {
+        SessionRequest {
+            ttl_ms: Some(millis(self.ttl)),
+            name: self.name.clone(),
+            labels: self.labels.clone(),
+            lock_delay_ms: (!self.lock_delay.is_zero()).then(|| millis(self.lock_delay)),
+        }
+    }
+
+    async fn start_as(mut self, id: String, wait: Wait) -> Result<Session, ClientError> {
+        let reply = self.client.during(wait).send_session(&id, &self.request()).await?;
+        self.ttl = Duration::from_millis(read_json::<SessionView>(&reply)?.value.ttl_ms);
+        self.start_after(id, &reply, wait).await
+    }
+
+    /// Starts the keepalives of the session that `reply` has created.
+    pub(super) async fn start_after(
+        self,
+        id: String,
+        reply: &CallResponse,
+        wait: Wait,
+    ) -> Result<Session, ClientError> {
+        let Self { client, ttl, lock_delay, is_independent, .. } = self;
+        let ttl = Duration::from_millis(millis(ttl));
         let handle = if reply.is_fresh() {
             KeepaliveHandle::start(&client, &id, ttl, reply.sent_at)
         } else {

@@ -90,6 +90,11 @@ impl Service {
         audited.finish(self.on_leader(caller, &CreateSession { id, spec }).await)
     }
 
+    /// Returns whether this node has applied the creation of a session, which may have ended since.
+    pub fn knows_session(&self, id: &SessionId) -> bool {
+        matches!(self.raft.read(|view| view.session(id)), Ok(Some(_)))
+    }
+
     /// Renews a session. This adds no log entry.
     pub async fn keepalive(&self, caller: &Caller, id: SessionId) -> Result<Renewed> {
         // A stream of keepalives was authenticated when it began.

@@ -164,6 +164,11 @@ fn described(mut schemas: Schemas) -> Map<String, Value> {
                             A repeated request replaces the list.",
             "type": ["array", "null"],
         });
+        schemas[request]["properties"]["new_session"] = json!({
+            "description": "Creates `session` with these settings in the same commit, unless it exists. The session stays even if \
+                            the claim is rejected.",
+            "oneOf": [{ "type": "null" }, { "$ref": "#/components/schemas/SessionRequest" }],
+        });
     }
     let note = schemas["ChangeNote"]["properties"].clone();
     bounds::narrow(&mut schemas["DeletedVersion"]["properties"], &note);

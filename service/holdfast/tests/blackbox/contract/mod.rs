@@ -17,6 +17,7 @@ mod abandoned;
 mod api;
 mod durable;
 mod guard;
+mod new_session;
 mod queue;
 mod quiet;
 mod replays;

@@ -216,6 +216,11 @@ fn ended(reason: EndReason, token: Option<FencingToken>) -> ServiceError {
 }
 
 impl Service {
+    /// Returns whether the leader may run the first release, to which a client's request is relayed as a whole.
+    pub fn may_relay(&self) -> bool {
+        self.raft.cluster_level() <= Level::FIRST
+    }
+
     /// Adds the claims that a wait in an existing session keeps. Below the level for that, it keeps all of them.
     pub fn while_holding(&self, acquisition: Acquisition, claims: Option<BTreeSet<ClaimId>>) -> Acquisition {
         match claims.filter(|_| self.raft.cluster_level() >= Level::SUSPENSION) {

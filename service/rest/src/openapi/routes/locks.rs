@@ -33,6 +33,7 @@ pub(super) fn errors(route: Route) -> Route {
         ErrorCode::NotCaughtUp,
         ErrorCode::SessionNotFound,
         ErrorCode::SessionExpired,
+        ErrorCode::SessionExists,
         ErrorCode::ClaimEnded,
         ErrorCode::LockHeld,
         ErrorCode::WouldDeadlock,
