@@ -3,7 +3,6 @@
 import asyncio
 import gc
 import json
-import logging
 import os
 import subprocess
 import sys
@@ -18,6 +17,7 @@ from nodes import TIMEOUT, eventually
 from test_locks import view
 
 import holdfast
+from holdfast._http import Connection
 
 TTL = 600
 PACKAGE = str(Path(holdfast.__file__).parent)
@@ -174,24 +174,23 @@ def rows(client, name, errors):
 
 
 @pytest.fixture
-def on_client_thread(client, caplog):
+def on_client_thread(client, monkeypatch):
     """Runs a function in the middle of a request."""
-    logger = logging.getLogger("httpcore.http11")
-    caplog.set_level(logging.DEBUG, logger.name)
+    request = Connection.request
     pending = []
 
-    def run_pending(_):
+    def run_pending(*arguments):
         if pending and threading.current_thread() is not threading.main_thread():
             pending.pop()()
+        return request(*arguments)
 
     def run(function):
         pending.append(function)
         client.get("none")
         assert not pending
 
-    logger.addFilter(run_pending)
-    yield run
-    logger.removeFilter(run_pending)
+    monkeypatch.setattr(Connection, "request", run_pending)
+    return run
 
 
 def test_the_clients_own_thread_can_clean_up(client, http, on_client_thread, name):

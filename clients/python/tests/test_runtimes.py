@@ -72,17 +72,16 @@ def test_celery(start, tmp_path):
 
 
 FORK_DURING_A_REQUEST = """
-import logging, os, signal, sys, threading, time, holdfast
+import os, signal, sys, threading, time, holdfast
 client, held, entered = holdfast.Client(sys.argv[1]), threading.Lock(), threading.Event()
 
-def like_an_import(record):
-    if "send_request_headers.started" in record.msg:
-        with held:
-            entered.set()
-            time.sleep(0.2)
+def like_an_import(*arguments, request=holdfast._http.Connection.request):
+    with held:
+        entered.set()
+        time.sleep(0.2)
+    return request(*arguments)
 
-logging.getLogger("httpcore.http11").setLevel(logging.DEBUG)
-logging.getLogger("httpcore.http11").addFilter(like_an_import)
+holdfast._http.Connection.request = like_an_import
 threading.Thread(target=client.put, args=("fork/parent", "1")).start()
 assert entered.wait(20)
 if not (child := os.fork()):

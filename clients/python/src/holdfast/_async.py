@@ -216,7 +216,7 @@ class AsyncClient:
                 return None
             raise
         with decoding():
-            return Item(key, reply.body, reply.mod_revision, reply.response.headers.get("Content-Type", ""))
+            return Item(key, reply.body, reply.mod_revision, reply.response.headers.get("content-type", ""))
 
     async def items(self, prefix: str = "") -> list[Item]:
         """Reads all keys with this prefix at one revision, sorted by key."""

@@ -3,10 +3,8 @@
 import json
 import ssl
 from dataclasses import dataclass
-from functools import partial
-from typing import Any
 
-import httpx
+import h11
 
 from . import _clock, _compat
 from ._errors import (
@@ -18,13 +16,13 @@ from ._errors import (
     UnreachableError,
     from_problem,
 )
+from ._http import ConnectError, Connection, HttpError, Response
 from ._pool import Pool
 from ._replaced import ReplacedClusters
 from ._settings import Route, Settings
 from ._wire import BODY_BYTES_MAX, Call, Reply, millis, to_bytes
 
-NETWORK_ERRORS = (httpx.HTTPError, OSError)
-_CONNECT_TIMEOUT = 2.0
+_TARGET_BYTES_MAX = 64 << 10
 _TOO_LARGE = (413, 414, 431)
 """These reject the request itself, so a retry is useless even if a proxy has sent them."""
 
@@ -47,30 +45,27 @@ async def attempt(
     """Sends the request once, on the route with this index. `wait` is what remains of the call's wait."""
     route = settings.routes[endpoint]
     try:
-        request = _request(settings, call, route, wait)
-    except (httpx.InvalidURL, TypeError, ValueError) as error:
+        head, content = _request(settings, replaced, call, route, wait)
+    except (h11.LocalProtocolError, TypeError, ValueError) as error:
         return Failure(InvalidRequestError(str(error)), is_final=True)
-    if replaced.ids:
-        request.headers["Replaced-Clusters"] = ", ".join(replaced.ids)
-    context = settings.tls.context()
-    connection = pool.take(route, context)
+    connection = pool.take(route, settings.tls.context(), settings.server_name)
     is_usable = False
     try:
         async with _compat.timeout((call.attempt_timeout or settings.attempt_timeout) + wait):
             sent_at = _clock.now()
-            response = await connection.handle_async_request(request)
+            response = await connection.request(head, content)
             replaced.learn(response)
             # The body of a 503 may say that the request was not executed.
             if response.status_code != 503 and (discarded := replaced.error(response)):
                 return Failure(discarded, is_uncertain=True)
-            has_cluster_id = "Cluster-Id" in response.headers
+            has_cluster_id = "cluster-id" in response.headers
             if response.is_success and not has_cluster_id:
                 return _foreign(route, response.status_code)
             is_open = call.is_stream and response.status_code == 200
-            body = b"" if is_open else await _read(call, response)
+            body = b"" if is_open else await _read(call, connection)
         is_usable = True
-    except NETWORK_ERRORS as error:
-        is_unsent = isinstance(error, httpx.ConnectError | httpx.ConnectTimeout | httpx.ProxyError)
+    except OSError as error:
+        is_unsent = isinstance(error, ConnectError)
         message = f"{route}: {str(error) or type(error).__name__}"
         is_tls_fault = is_unsent and _is_tls_fault(error)
         return Failure(UnreachableError(message), is_uncertain=not is_unsent, is_tls_fault=is_tls_fault)
@@ -79,7 +74,7 @@ async def attempt(
             pool.drop(connection)
     if is_open:
         return Reply(response, body, endpoint, sent_at, connection)
-    pool.put_back(route, context, connection)
+    pool.put_back(connection)
     failure = None if response.is_success else _problem(response, body)
     if (discarded := replaced.error(response)) and not (failure and _is_refusal(failure.error)):
         return Failure(discarded, is_uncertain=True)
@@ -93,8 +88,13 @@ async def attempt(
     return _foreign(route, response.status_code)
 
 
-def _request(settings: Settings, call: Call, route: Route, wait: float) -> httpx.Request:
-    headers, body = dict(call.headers), call.body
+def _request(
+    settings: Settings, replaced: ReplacedClusters, call: Call, route: Route, wait: float
+) -> tuple[h11.Request, bytes]:
+    if len(call.target) > _TARGET_BYTES_MAX:
+        raise ValueError("URL too long")
+    headers = {"Host": route.url.authority.encode(), **call.headers}
+    body = call.body
     if isinstance(body, dict):
         # A wait of zero would make it a try, which is rejected instead of timing out.
         fields = body | {"wait_ms": max(millis(wait), 1)} if call.wait else body
@@ -103,27 +103,21 @@ def _request(settings: Settings, call: Call, route: Route, wait: float) -> httpx
         headers["Holdfast-Path"] = path.encode()  # A proxy may decode the path.
     if call.target.startswith("/v1/") and settings.token and (token := settings.token.for_endpoint(route.endpoint)):
         headers["Authorization"] = f"Bearer {token}".encode()
-    extensions: dict[str, Any] = {"timeout": {"connect": _CONNECT_TIMEOUT}, "sni_hostname": settings.server_name}
-    if route.proxy and settings.server_name:
-        extensions["trace"] = partial(_name_server, settings.server_name)
-    pairs = [(name.encode(), value) for name, value in headers.items()]
-    url = route.endpoint + call.target
-    return httpx.Request(call.method, url, headers=pairs, content=body, extensions=extensions)
+    if replaced.ids:
+        headers["Replaced-Clusters"] = ", ".join(replaced.ids).encode()
+    if body or call.method in ("POST", "PUT", "PATCH"):
+        headers["Content-Length"] = b"%d" % len(body or b"")
+    encoded = [(name.encode(), value) for name, value in headers.items()]
+    return h11.Request(method=call.method, target=route.url.path + call.target, headers=encoded), body or b""
 
 
-async def _name_server(name: str, event: str, arguments: dict[str, Any]) -> None:
-    """In a tunnel, httpx ignores `sni_hostname`."""
-    if event.endswith("start_tls.started"):
-        arguments["server_hostname"] = name
-
-
-async def _read(call: Call, response: httpx.Response) -> bytes:
+async def _read(call: Call, connection: Connection) -> bytes:
     body = bytearray()
-    async for chunk in response.aiter_raw():
+    while chunk := await connection.read():
         body += chunk
         call.received_bytes += len(chunk)
         if len(body) > BODY_BYTES_MAX:
-            raise httpx.ReadError(f"the response is larger than {BODY_BYTES_MAX} bytes")
+            raise HttpError(f"the response is larger than {BODY_BYTES_MAX} bytes")
     return bytes(body)
 
 
@@ -145,7 +139,7 @@ def _foreign(route: Route, status: int) -> Failure:
     return Failure(UnreachableError(message) if status >= 500 else ForeignResponseError(message), is_uncertain=True)
 
 
-def _problem(response: httpx.Response, body: bytes) -> Failure | None:
+def _problem(response: Response, body: bytes) -> Failure | None:
     """Classifies a problem document by its status and its fields, so that unknown codes need no special case."""
     try:
         error = from_problem(json.loads(body))
@@ -153,10 +147,10 @@ def _problem(response: httpx.Response, body: bytes) -> Failure | None:
     except (LookupError, TypeError, ValueError, RecursionError):
         return None
     # Other servers have errors with a code and a status too.
-    is_from_node = "Cluster-Id" in response.headers or "applied" in error.problem
+    is_from_node = "cluster-id" in response.headers or "applied" in error.problem
     if error.status != (status := response.status_code) or not is_from_node:
         return None
-    if not retry_after and (seconds := response.headers.get("Retry-After", "")).isdecimal():
+    if not retry_after and (seconds := response.headers.get("retry-after", "")).isdecimal():
         retry_after = float(seconds)
     if error.applied == "unknown" or error.code == "idempotency-in-flight":
         may_retry = error.code == "outcome-unknown" or error.problem.get("retryable") is True

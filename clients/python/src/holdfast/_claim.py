@@ -314,7 +314,7 @@ class ClaimHolder(Holder):
             locks = view["locks"] if self._name is None else [view | {"name": self._name}]
             self.tokens = {lock["name"]: integer(lock["fencing_token"]) for lock in locks}
             self.session_id = view["session"]
-        self._cluster_id = reply.response.headers["Cluster-Id"]
+        self._cluster_id = reply.response.headers["cluster-id"]
         namespace = self.transport.settings.namespace
         self.hold.grants = frozenset((namespace, self._kind, name, self.id, n) for name, n in self.tokens.items())
         self.hold.known_at = _clock.now()

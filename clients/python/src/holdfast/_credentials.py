@@ -66,7 +66,7 @@ class Tls:
     def context(self) -> ssl.SSLContext:
         """Returns the same object for as long as the files do not change."""
         with suppress(OSError):
-            # gevent replaces the class. anyio hands any other context to its thread pool, which hangs under gevent.
+            # gevent replaces the class. asyncio rejects a context of the earlier one.
             if (contents := self._read()) != self._contents or self._class is not ssl.SSLContext:
                 self._context, self._contents, self._class = self._load(), contents, ssl.SSLContext
         return self._context

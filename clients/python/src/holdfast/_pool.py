@@ -1,8 +1,4 @@
-"""Connections, and the background tasks of a client.
-
-Each httpx transport here has one connection. A shared httpx pool could neither put a hedge on a new connection, nor
-drop the connections to a frozen node without breaking the requests in flight, nor follow a changed CA file.
-"""
+"""Connections, and the background tasks of a client."""
 
 import asyncio
 import ssl
@@ -10,9 +6,8 @@ from collections import defaultdict
 from collections.abc import Awaitable, Callable, Coroutine, Hashable
 from typing import TYPE_CHECKING, Any, TypeVar
 
-import httpx
-
 from ._deadlock import Want
+from ._http import Connection
 from ._line import Line
 from ._pace import Pace
 from ._settings import Route
@@ -24,7 +19,6 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 _IDLE_MAX = 128
-_LIMITS = httpx.Limits(max_connections=1, keepalive_expiry=30)
 
 
 class Pool:
@@ -50,11 +44,10 @@ class Pool:
         self.renewer: Renewer | None = None
         self.on_close: dict[object, Callable[[], Awaitable[None]]] = {}
         """Ends the live configs."""
-        self._idle: defaultdict[Route, list[httpx.AsyncHTTPTransport]] = defaultdict(list)
-        self._open: set[httpx.AsyncHTTPTransport] = set()
+        self._idle: defaultdict[Route, list[Connection]] = defaultdict(list)
+        self._open: set[Connection] = set()
         self._context: ssl.SSLContext | None = None
         self._tasks: set[asyncio.Task[Any]] = set()
-        self._closing: set[asyncio.Task[None]] = set()
 
     def spawn(self, coroutine: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
         """Starts a task that `close` cancels."""
@@ -63,27 +56,28 @@ class Pool:
         task.add_done_callback(self._tasks.discard)
         return task
 
-    def take(self, route: Route, context: ssl.SSLContext) -> httpx.AsyncHTTPTransport:
+    def take(self, route: Route, context: ssl.SSLContext, server_name: str | None) -> Connection:
         if context is not self._context:
             self.clear()
             self._context = context
         idle = self._idle[route]
-        connection = idle.pop() if idle else httpx.AsyncHTTPTransport(verify=context, proxy=route.proxy, limits=_LIMITS)
+        while idle and not idle[-1].is_reusable:
+            self.drop(idle.pop())
+        connection = idle.pop() if idle else Connection(route, context, server_name)
         self._open.add(connection)
         return connection
 
-    def put_back(self, route: Route, context: ssl.SSLContext, connection: httpx.AsyncHTTPTransport) -> None:
-        if self.is_closed or context is not self._context or len(self._idle[route]) >= _IDLE_MAX:
-            self.drop(connection)
+    def put_back(self, connection: Connection) -> None:
+        idle = self._idle[connection.route]
+        is_wanted = not self.is_closed and connection.context is self._context and len(idle) < _IDLE_MAX
+        if is_wanted and connection.is_reusable:
+            idle.append(connection)
         else:
-            self._idle[route].append(connection)
+            self.drop(connection)
 
-    def drop(self, connection: httpx.AsyncHTTPTransport) -> None:
-        if connection in self._open:
-            self._open.remove(connection)
-            task = asyncio.create_task(connection.aclose())
-            self._closing.add(task)
-            task.add_done_callback(self._closing.discard)
+    def drop(self, connection: Connection) -> None:
+        self._open.discard(connection)
+        connection.close()
 
     def clear(self) -> None:
         """Drops the idle connections, so that even the address of a load balancer leads to another node."""
@@ -100,11 +94,11 @@ class Pool:
             await cancel(*self._tasks)
         for connection in list(self._open):
             self.drop(connection)
-        await asyncio.gather(*self._closing, return_exceptions=True)
+        await asyncio.sleep(0)  # The sockets close in the next turn of the loop.
 
 
 async def cancel(*tasks: asyncio.Task[Any]) -> None:
-    """Cancels until the tasks end, because httpx can absorb a cancellation that coincides with one of its own."""
+    """Cancels until the tasks end, because a timeout can absorb a cancellation that coincides with its own."""
     while True:
         for task in tasks:
             task.cancel()

@@ -4,14 +4,13 @@ import os
 import socket
 import sys
 from collections.abc import Sequence
-from dataclasses import dataclass
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, TypedDict
 
-import httpx
-
 from ._credentials import Tls, Token, read_entry
 from ._errors import SetupError
+from ._url import Url
 
 POD_DIR = Path("/var/run/secrets/holdfast.dev")
 
@@ -42,15 +41,16 @@ class ClientOptions(TypedDict, total=False):
     """Deprecated, and without effect: all requests go to the endpoints."""
 
 
-@dataclass(frozen=True)
 class Route:
     """An endpoint, and the HTTP proxy through which it is reached."""
 
-    endpoint: str
-    proxy: httpx.URL | None = None
+    def __init__(self, endpoint: str, proxy: Url | None = None) -> None:
+        self.endpoint = endpoint
+        self.url = Url.parse(endpoint, "http")
+        self.proxy = proxy
 
     def __str__(self) -> str:
-        return f"{self.endpoint} through {self.proxy.netloc.decode()}" if self.proxy else self.endpoint
+        return f"{self.endpoint} through {self.proxy.authority}" if self.proxy else self.endpoint
 
 
 class Settings:
@@ -112,20 +112,20 @@ def _with_environment(given: dict[str, Any]) -> dict[str, Any]:
     return found | given
 
 
-def _proxy() -> httpx.URL | None:
+def _proxy() -> Url | None:
     """Other programs share the variable, so a value that is not an HTTP proxy is no error."""
     text = os.environ.get("HTTPS_PROXY") or os.environ.get("https_proxy") or ""
     try:
-        url = httpx.URL(text if "://" in text else f"http://{text}")
-    except (httpx.InvalidURL, ValueError):
+        url = Url.parse(text, "http")
+    except ValueError:
         return None
-    return url if url.scheme == "http" and url.host and 0 <= (url.port or 0) < 65536 else None
+    return url if url.scheme == "http" else None
 
 
 def _is_exempt(endpoint: str) -> bool:
     text = os.environ.get("NO_PROXY") or os.environ.get("no_proxy") or ""
     entries = filter(None, map(str.strip, text.lower().split(",")))
-    return any(entry == "*" or httpx.URL(endpoint).host.endswith(entry) for entry in entries)
+    return any(entry == "*" or Url.parse(endpoint, "https").host.endswith(entry) for entry in entries)
 
 
 def _find_pod() -> tuple[Path | None, str | None]:
@@ -142,12 +142,9 @@ def _find_pod() -> tuple[Path | None, str | None]:
 def _parse_endpoint(text: str, scheme: str) -> str:
     if "@" in text:
         raise SetupError("an endpoint cannot contain a user name or password")
-    try:
-        url = httpx.URL(text if "://" in text else f"{scheme}://{text}")
-        if url.scheme in ("http", "https") and url.host and 0 <= (url.port or 0) < 65536 and not set("?# ") & set(text):
-            return str(url).rstrip("/")
-    except (httpx.InvalidURL, ValueError):
-        pass
+    if not set("?# ") & set(text):
+        with suppress(ValueError):
+            return str(Url.parse(text, scheme))
     raise SetupError(f"invalid endpoint {text!r}: expected [http:// or https://]host:port, with an optional path")
 
 

@@ -8,7 +8,6 @@ from dataclasses import dataclass
 from typing import Any
 
 from . import _clock, _compat
-from ._attempt import NETWORK_ERRORS
 from ._errors import (
     ForeignResponseError,
     HoldfastError,
@@ -20,6 +19,7 @@ from ._errors import (
     from_problem,
     has_code,
 )
+from ._http import HttpError
 from ._sse import Frame, Parser
 from ._transport import HEDGE_DELAY, Transport, backoff, log
 from ._wire import Call, Reply, integer, query
@@ -104,14 +104,16 @@ class Stream:
 
     async def _frames(self, reply: Reply) -> AsyncGenerator[Frame, None]:
         """Yields frames until the connection fails or the server sends an error."""
-        parser, chunks = Parser(), reply.response.aiter_raw()
+        parser = Parser()
         try:
-            if not reply.response.headers.get("Content-Type", "").lower().startswith("text/event-stream"):
+            if not reply.response.headers.get("content-type", "").lower().startswith("text/event-stream"):
                 raise ProtocolError("the response is not an event stream")
             active_at = _clock.now()
             while True:
                 async with _compat.timeout(active_at + _SILENCE_MAX - _clock.now()):
-                    chunk = await anext(chunks)
+                    chunk = await reply.connection.read() if reply.connection else b""
+                if not chunk:
+                    raise HttpError("the response has ended")
                 with decoding():
                     frames = parser.push(chunk)
                 for frame in frames:
@@ -125,7 +127,7 @@ class Stream:
                 # Comments do not count, because a proxy can send them even if the node is dead.
                 if frames or parser.is_within_frame:
                     active_at = _clock.now()
-        except (*NETWORK_ERRORS, StopAsyncIteration) as error:
+        except OSError as error:
             self._transport.avoid(reply.endpoint)
             raise UnreachableError(f"the event stream broke: {error!r}") from error
         finally:

@@ -9,9 +9,8 @@ from dataclasses import dataclass, field
 from typing import Any, Literal
 from urllib.parse import quote, urlencode
 
-import httpx
-
 from ._errors import InvalidRequestError
+from ._http import Connection, Response
 
 BODY_BYTES_MAX = 64 << 20
 
@@ -45,11 +44,11 @@ class Call:
 class Reply:
     """A successful response. That of a stream has no `body`, and the receiver must close its `connection`."""
 
-    response: httpx.Response
+    response: Response
     body: bytes
     endpoint: int
     sent_at: float
-    connection: httpx.AsyncHTTPTransport | None = None
+    connection: Connection | None = None
     is_repeated: bool = False
     """Whether another attempt of the call may have been applied."""
 
@@ -58,7 +57,7 @@ class Reply:
 
     @property
     def mod_revision(self) -> int:
-        return int(self.response.headers["ETag"].removeprefix("W/").strip('"'))
+        return int(self.response.headers["etag"].removeprefix("W/").strip('"'))
 
 
 def to_bytes(value: str | bytes) -> bytes:

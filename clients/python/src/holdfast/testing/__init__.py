@@ -6,10 +6,9 @@ import shutil
 import subprocess
 import tempfile
 import threading
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack, closing, suppress
+from http.client import HTTPConnection
 from typing import IO, Any
-
-import httpx
 
 from .._async import AsyncClient
 from .._blocking import Client
@@ -79,10 +78,16 @@ class Node:
         self.stop()
 
     def _request(self, method: str, target: str, body: object = None) -> Any:
-        response = httpx.request(method, self.endpoint + target, json=body, trust_env=False, timeout=_TIMEOUT)
-        if not response.is_success:
-            raise from_problem(response.json())
-        return response.json() if response.content else None
+        with closing(HTTPConnection(self.endpoint.removeprefix("http://"), timeout=_TIMEOUT)) as connection:
+            if body is None:
+                connection.request(method, target)
+            else:
+                connection.request(method, target, json.dumps(body), {"Content-Type": "application/json"})
+            response = connection.getresponse()
+            content = response.read()
+        if response.status >= 300:
+            raise from_problem(json.loads(content))
+        return json.loads(content) if content else None
 
 
 def _find_program() -> str:
