@@ -6,10 +6,13 @@ use bytes::Bytes;
 use crate::etcd_client::{EtcdClient, EtcdWatch};
 use crate::holdfast_client::{HoldfastClient, HoldfastWatch};
 
+/// A lease outlives the measurement without being renewed.
+const LEASE_SECONDS: u32 = 3_600;
+
 /// One client on one connection.
 #[derive(Debug)]
 pub(super) enum BenchClient {
-    Holdfast(HoldfastClient),
+    Holdfast(Box<HoldfastClient>),
     Etcd(Box<EtcdClient>),
 }
 
@@ -44,6 +47,15 @@ impl BenchClient {
             Self::Holdfast(client) => client.open_session(ttl_seconds).await,
             Self::Etcd(client) => client.open_session(ttl_seconds).await,
         }
+    }
+
+    /// Sends the requests of the system's client libraries from now on. Those of etcd keep one lease for all their locks.
+    pub(super) async fn act_like_library(&mut self) -> Result<()> {
+        match self {
+            Self::Holdfast(client) => client.is_like_library = true,
+            Self::Etcd(client) => drop(client.open_session(LEASE_SECONDS).await?),
+        }
+        Ok(())
     }
 
     /// Makes an existing session the owner of the locks that the client acquires afterwards.

@@ -7,8 +7,11 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use holdfast_tests::harness::{Access, Polled, PortReservation, Scratch, Security, http_builder, poll};
+use holdfast_tests::harness::{
+    Access, Polled, PortReservation, Scratch, Security, add_delayed_relay, http_builder, poll,
+};
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
+use tokio::task::JoinSet;
 
 use crate::etcd_client::EtcdClient;
 use crate::options::AccessControl;
@@ -27,6 +30,7 @@ pub(super) struct EtcdCluster {
     /// The access of the probes.
     root: Access,
     http: reqwest::Client,
+    _relays: JoinSet<()>,
     _security: Security,
     _scratch: Scratch,
 }
@@ -43,8 +47,12 @@ struct EtcdMember {
 }
 
 impl EtcdCluster {
-    /// Starts three members and waits until they have a leader.
-    pub(super) async fn start(binary: &Path, control: AccessControl) -> Result<Self> {
+    /// Starts three members and waits until they have a leader. `network_delay` is added to each direction between them.
+    pub(super) async fn start(
+        binary: &Path,
+        control: AccessControl,
+        network_delay: Duration,
+    ) -> Result<Self> {
         let scratch = Scratch::durable()?;
         let ports = PortReservation::take(6).and_then(PortReservation::release).context("pick free ports")?;
         let (clients, peers) = ports.split_at(3);
@@ -60,8 +68,15 @@ impl EtcdCluster {
             ("peer-trusted-ca-file", file(security.ca_file())),
             ("peer-client-cert-auth", "true".to_owned()),
         ];
+        let mut relays = JoinSet::new();
+        let mut advertised = peers.to_vec();
+        if !network_delay.is_zero() {
+            for peer in &mut advertised {
+                *peer = add_delayed_relay(&mut relays, *peer, network_delay).await?;
+            }
+        }
         let initial: Vec<String> =
-            peers.iter().enumerate().map(|(index, peer)| format!("e{index}={}", url(peer))).collect();
+            advertised.iter().enumerate().map(|(index, peer)| format!("e{index}={}", url(peer))).collect();
         let mut members = Vec::new();
         for (index, (client, peer)) in clients.iter().zip(peers).enumerate() {
             let name = format!("e{index}");
@@ -72,7 +87,7 @@ impl EtcdCluster {
                 ("listen-client-urls", url(client)),
                 ("advertise-client-urls", url(client)),
                 ("listen-peer-urls", url(peer)),
-                ("initial-advertise-peer-urls", url(peer)),
+                ("initial-advertise-peer-urls", url(&advertised[index])),
                 ("initial-cluster", initial.join(",")),
                 ("initial-cluster-state", "new".to_owned()),
                 ("quota-backend-bytes", QUOTA_BYTES.to_string()),
@@ -97,7 +112,8 @@ impl EtcdCluster {
         let http = http.timeout(Duration::from_secs(5)).build()?;
         let access = if is_secure { Access::tls(&security, "h2")? } else { Access::default() };
         let root = access.clone();
-        let mut cluster = Self { members, access, root, http, _security: security, _scratch: scratch };
+        let mut cluster =
+            Self { members, access, root, http, _relays: relays, _security: security, _scratch: scratch };
         let leader = cluster.wait_leader().await?;
         if is_secure {
             let password = format!("{:032x}", rand::random::<u128>());

@@ -1,5 +1,6 @@
 //! A cluster of Holdfast on loopback, with its default settings.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
@@ -12,7 +13,7 @@ use tokio::task::JoinSet;
 
 use crate::holdfast_client::HoldfastClient;
 use crate::options::AccessControl;
-use crate::slow_disk::SlowDisk;
+use crate::preload::Preload;
 use crate::system::NODES;
 
 /// The Kubernetes namespace of the ServiceAccount that the measured clients use.
@@ -28,11 +29,18 @@ pub(super) struct ClusterShape {
     pub(super) disk_delay: Duration,
     /// Added to each direction between two nodes.
     pub(super) network_delay: Duration,
+    /// Whether the clock of the nodes can be moved, unless there is a disk delay.
+    pub(super) has_movable_clock: bool,
 }
 
 impl Default for ClusterShape {
     fn default() -> Self {
-        Self { voters: NODES, disk_delay: Duration::ZERO, network_delay: Duration::ZERO }
+        Self {
+            voters: NODES,
+            disk_delay: Duration::ZERO,
+            network_delay: Duration::ZERO,
+            has_movable_clock: false,
+        }
     }
 }
 
@@ -53,7 +61,7 @@ pub(super) struct HoldfastCluster {
     pub(super) serves_etcd: bool,
     /// The stand-in for the Kubernetes API server, if the cluster is enforced.
     issuer: Option<MockIssuer>,
-    _slow_disk: Option<SlowDisk>,
+    pub(super) preload: Option<Arc<Preload>>,
     _relays: JoinSet<()>,
 }
 
@@ -92,9 +100,13 @@ impl HoldfastCluster {
     }
 
     async fn start_open(binary: &Binary, shape: ClusterShape, args: Vec<String>) -> Result<Self> {
-        let ClusterShape { voters, disk_delay, network_delay } = shape;
-        let slow_disk = if disk_delay.is_zero() { None } else { Some(SlowDisk::compile(disk_delay)?) };
-        let options = NodeOptions { args, env: slow_disk.iter().map(SlowDisk::variable).collect() };
+        let ClusterShape { voters, disk_delay, network_delay, has_movable_clock } = shape;
+        let preload = if disk_delay.is_zero() {
+            has_movable_clock.then(Preload::movable_clock).transpose()?
+        } else {
+            Some(Preload::slow_disk(disk_delay)?)
+        };
+        let options = NodeOptions { args, env: preload.iter().map(Preload::variable).collect() };
         let (cluster, relays) = if network_delay.is_zero() {
             (Box::pin(Cluster::start_binary(binary, voters, &options)).await?, JoinSet::new())
         } else {
@@ -106,7 +118,7 @@ impl HoldfastCluster {
             access: Access::default(),
             serves_etcd: false,
             issuer: None,
-            _slow_disk: slow_disk,
+            preload: preload.map(Arc::new),
             _relays: relays,
         })
     }
@@ -121,7 +133,7 @@ impl HoldfastCluster {
             access: Access::default(),
             serves_etcd: true,
             issuer: None,
-            _slow_disk: None,
+            preload: None,
             _relays: JoinSet::new(),
         })
     }
@@ -161,7 +173,7 @@ impl HoldfastCluster {
             access: Access::tls(&security, "http/1.1")?,
             serves_etcd: false,
             issuer: Some(issuer),
-            _slow_disk: None,
+            preload: None,
             _relays: relays,
         };
         Ok(Self { access: anonymous.add_tenant(TENANT).await?, ..anonymous })

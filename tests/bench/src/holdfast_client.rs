@@ -15,17 +15,24 @@ const NAMESPACE: &str = "/v1/namespaces/default";
 /// The wait time of a lock request, longer than any measurement.
 const WAIT_MS: u64 = 600_000;
 
+fn random_id() -> String {
+    format!("{:032x}", rand::random::<u128>())
+}
+
 /// A client of Holdfast.
 #[derive(Debug)]
 pub(super) struct HoldfastClient {
     connection: HttpConnection,
     /// The session that its locks belong to.
     pub(super) session: Option<String>,
+    /// Whether it sends what the client libraries do by default: an idempotency key with each put, and claims with a session of
+    /// their own.
+    pub(super) is_like_library: bool,
 }
 
 impl HoldfastClient {
     pub(super) fn new(server: Server) -> Result<Self> {
-        Ok(Self { connection: HttpConnection::new(server)?, session: None })
+        Ok(Self { connection: HttpConnection::new(server)?, session: None, is_like_library: false })
     }
 
     async fn expect(
@@ -45,6 +52,7 @@ impl HoldfastClient {
 
     pub(super) async fn put(&mut self, key: &str, value: Bytes) -> Result<()> {
         let path = format!("{NAMESPACE}/config/{key}");
+        self.connection.idempotency_key = self.is_like_library.then(random_id);
         self.expect(Method::PUT, &path, false, value, &[StatusCode::OK, StatusCode::CREATED]).await.map(drop)
     }
 
@@ -96,9 +104,15 @@ impl HoldfastClient {
 
     /// Acquires a lock, waiting until it is free. Returns the path of the claim. The same request releases `held`.
     pub(super) async fn lock(&mut self, name: &str, held: Option<&Bytes>) -> Result<Bytes> {
-        let session = self.session.as_deref().context("locking requires a session")?;
-        let path = format!("{NAMESPACE}/locks/{name}/claims/{:032x}", rand::random::<u128>());
-        let body = format!("{{\"session\":\"{session}\",\"wait_ms\":{WAIT_MS}}}");
+        let path = format!("{NAMESPACE}/locks/{name}/claims/{}", random_id());
+        let body = if self.is_like_library {
+            format!(
+                "{{\"ttl_ms\":15000,\"label\":\"host:bench\",\"keep_waiting\":true,\"wait_ms\":{WAIT_MS}}}"
+            )
+        } else {
+            let session = self.session.as_deref().context("locking requires a session")?;
+            format!("{{\"session\":\"{session}\",\"wait_ms\":{WAIT_MS}}}")
+        };
         let held = held.and_then(|held| std::str::from_utf8(held).ok()?.rsplit('/').next());
         let target = held.map(|claim| format!("{path}?release={claim}"));
         self.expect(Method::PUT, target.as_ref().unwrap_or(&path), true, body.into(), &[StatusCode::CREATED])
@@ -109,6 +123,12 @@ impl HoldfastClient {
     pub(super) async fn unlock(&mut self, claim: &Bytes) -> Result<()> {
         let path = std::str::from_utf8(claim)?;
         self.expect(Method::DELETE, path, false, Bytes::new(), &[StatusCode::NO_CONTENT]).await.map(drop)
+    }
+
+    /// Checks that the id of an ended claim has expired.
+    pub(super) async fn expect_forgotten(&mut self, claim: &Bytes) -> Result<()> {
+        let path = std::str::from_utf8(claim)?;
+        self.expect(Method::GET, path, false, Bytes::new(), &[StatusCode::NOT_FOUND]).await.map(drop)
     }
 
     pub(super) async fn watch(mut self, prefix: &str) -> Result<HoldfastWatch> {

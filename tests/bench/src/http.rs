@@ -16,6 +16,8 @@ pub(super) struct HttpConnection {
     host: http::HeaderValue,
     authorization: Option<http::HeaderValue>,
     open: Option<OpenConnection>,
+    /// The `Idempotency-Key` of the next request.
+    pub(super) idempotency_key: Option<String>,
 }
 
 #[derive(Debug)]
@@ -29,7 +31,7 @@ impl HttpConnection {
     pub(super) fn new(server: Server) -> Result<Self> {
         let host = http::HeaderValue::from_str(&server.address.to_string())?;
         let bearer = server.access.token.as_ref().map(|token| format!("Bearer {token}").parse());
-        Ok(Self { server, host, authorization: bearer.transpose()?, open: None })
+        Ok(Self { server, host, authorization: bearer.transpose()?, open: None, idempotency_key: None })
     }
 
     /// Sends a request and reads the whole response.
@@ -60,6 +62,9 @@ impl HttpConnection {
         let mut request = Request::builder().method(method).uri(path).header(header::HOST, self.host.clone());
         if let Some(authorization) = &self.authorization {
             request = request.header(header::AUTHORIZATION, authorization.clone());
+        }
+        if let Some(key) = self.idempotency_key.take() {
+            request = request.header("Idempotency-Key", key);
         }
         if json {
             request = request.header(header::CONTENT_TYPE, "application/json");

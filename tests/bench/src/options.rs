@@ -9,7 +9,8 @@ use crate::holdfast::ClusterShape;
 use crate::scenario::Scenario;
 
 /// The options that `--headline` and `--scaling` set themselves or do not use.
-const FIXED_OPTIONS: [&str; 14] = [
+const FIXED_OPTIONS: [&str; 15] = [
+    "round_trip_ms",
     "loaders",
     "separate",
     "new_store",
@@ -100,6 +101,9 @@ pub(super) struct BenchOptions {
     /// `overload` and `join` always use the leader
     #[arg(long, value_enum, value_delimiter = ',', default_values_t = [TargetNodes::All])]
     pub(super) target: Vec<TargetNodes>,
+    /// Round trips that are added between the nodes of both systems; several are measured in turn
+    #[arg(long, value_name = "MS", value_delimiter = ',', default_values_t = [0])]
+    pub(super) round_trip_ms: Vec<u64>,
     /// The clusters to measure; `enforced` applies to put, get, mixed, lock-cycle, flood, ordinary and distant
     #[arg(long, value_enum, value_delimiter = ',', default_values_t = [AccessControl::Open, AccessControl::Enforced])]
     pub(super) access: Vec<AccessControl>,
@@ -121,7 +125,7 @@ pub(super) struct BenchOptions {
     /// Append each measurement to this file as soon as it ends, as a line of JSON
     #[arg(long, value_name = "PATH", env = "HOLDFAST_BENCH_SAVE")]
     pub(super) save: Option<PathBuf>,
-    /// The cluster that Holdfast runs as; only `--scaling` changes it.
+    /// The size and the delays of the cluster.
     #[arg(skip)]
     pub(super) shape: ClusterShape,
 }
@@ -135,6 +139,8 @@ fn parse_seconds(text: &str) -> anyhow::Result<Duration> {
 pub(super) enum TargetNodes {
     /// The leader only, like a client library that tracks the leader.
     Leader,
+    /// One follower.
+    Follower,
     /// All nodes in turn, as behind a load balancer. The leader comes last, so a single client is on a follower.
     All,
 }
@@ -144,6 +150,7 @@ impl TargetNodes {
     pub(super) fn name_case(self, case: &str) -> String {
         match self {
             Self::Leader => format!("{case}, leader only"),
+            Self::Follower => format!("{case}, one follower"),
             Self::All => case.to_owned(),
         }
     }

@@ -10,6 +10,7 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use crate::aged::AgedClusters;
 use crate::figures::Measurement;
+use crate::holdfast::ClusterShape;
 use crate::options::{AccessControl, BenchOptions, SystemKind, TargetNodes};
 use crate::report::{self, HostInfo};
 use crate::scenario::Scenario;
@@ -100,9 +101,14 @@ async fn run_scenarios(
     let scenarios =
         if options.scenarios.is_empty() { Scenario::value_variants() } else { &options.scenarios };
     let mut runs = Vec::new();
-    let mut aged = AgedClusters::default();
-    for scenario in scenarios {
-        runs.extend(measure(*scenario, &options, binaries, &mut aged).await?);
+    for &round_trip_ms in &options.round_trip_ms {
+        let network_delay = Duration::from_millis(round_trip_ms) / 2;
+        let options =
+            BenchOptions { shape: ClusterShape { network_delay, ..options.shape }, ..options.clone() };
+        let mut aged = AgedClusters::default();
+        for scenario in scenarios {
+            runs.extend(measure(*scenario, &options, binaries, &mut aged).await?);
+        }
     }
     report::print(machine, &runs, options.json)?;
     Ok(runs)
@@ -162,6 +168,10 @@ async fn measure_one(
     runs.iter_mut().for_each(|run| run.system = kind);
     if scenario.uses_only_the_leader() {
         runs.iter_mut().for_each(|run| run.case = TargetNodes::Leader.name_case(&run.case));
+    }
+    if options.round_trip_ms != [0] {
+        let round_trip = (2 * scenario.shape(options.shape).network_delay).as_millis();
+        runs.iter_mut().for_each(|run| run.case = format!("{}, {round_trip} ms apart", run.case));
     }
     if control == AccessControl::Enforced {
         runs.iter_mut().for_each(|run| run.case.push_str(", enforced"));

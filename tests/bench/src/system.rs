@@ -4,12 +4,13 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
+use futures_util::future::try_join_all;
 use holdfast_tests::harness::{Binary, Metrics};
 
 use crate::client::BenchClient;
 use crate::etcd::EtcdCluster;
 use crate::etcd_client::EtcdClient;
-use crate::holdfast::{Api, ClusterShape, HoldfastCluster};
+use crate::holdfast::{Api, HoldfastCluster};
 use crate::holdfast_client::HoldfastClient;
 use crate::options::{AccessControl, BenchOptions, SystemKind, TargetNodes};
 use crate::process;
@@ -69,8 +70,13 @@ impl System {
     ) -> Result<Self> {
         let shape = scenario.shape(options.shape);
         ensure!(
-            shape == ClusterShape::default() || matches!(kind, SystemKind::Holdfast | SystemKind::Baseline),
+            (shape.voters == NODES && shape.disk_delay.is_zero())
+                || matches!(kind, SystemKind::Holdfast | SystemKind::Baseline),
             "only Holdfast can run as {shape:?}"
+        );
+        ensure!(
+            shape.network_delay.is_zero() || kind != SystemKind::HoldfastEtcd,
+            "the etcd API of Holdfast is measured only without a delay"
         );
         let binary =
             binaries.baseline.as_ref().filter(|_| kind == SystemKind::Baseline).unwrap_or(&binaries.holdfast);
@@ -84,7 +90,7 @@ impl System {
             }
             SystemKind::Etcd => {
                 let binary = binaries.etcd.as_deref().context("no etcd binary")?;
-                let cluster = EtcdCluster::start(binary, control).await?;
+                let cluster = EtcdCluster::start(binary, control, shape.network_delay).await?;
                 cluster.wait_serving().await?;
                 Self::Etcd(Box::new(cluster))
             }
@@ -134,7 +140,7 @@ impl System {
                 BenchClient::Etcd(Box::new(EtcdClient::new(holdfast.access.to(address))?))
             }
             Self::Holdfast(holdfast) => {
-                BenchClient::Holdfast(HoldfastClient::new(holdfast.access.to(address))?)
+                BenchClient::Holdfast(Box::new(HoldfastClient::new(holdfast.access.to(address))?))
             }
             Self::Etcd(etcd) => BenchClient::Etcd(Box::new(EtcdClient::new(etcd.access.to(address))?)),
         })
@@ -148,9 +154,17 @@ impl System {
         (0..number)
             .map(|client| match target {
                 TargetNodes::Leader => self.client(leader),
+                TargetNodes::Follower => self.client((leader + 1) % nodes),
                 TargetNodes::All => self.client((leader + 1 + client) % nodes),
             })
             .collect()
+    }
+
+    /// Like [`Self::clients`], with the requests that the system's client libraries send.
+    pub(super) async fn libraries(&self, number: usize, target: TargetNodes) -> Result<Vec<BenchClient>> {
+        let mut clients = self.clients(number, target).await?;
+        try_join_all(clients.iter_mut().map(BenchClient::act_like_library)).await?;
+        Ok(clients)
     }
 
     /// The ids of the running processes.

@@ -47,7 +47,7 @@ mod zookeeper;
 pub use binary::{Binary, write_program};
 pub use checkout::in_checkout;
 pub use client::{CallClient, CallError, CallScope};
-pub use cluster::{Cluster, ClusterStatus, Member, Relays, SelfRecord};
+pub use cluster::{Cluster, ClusterStatus, Member, Relays, SelfRecord, add_delayed_relay};
 pub use event_stream::{EventStream, RejectedStream, SentEvent};
 pub use grpc::{GrpcClient, GrpcStream};
 pub use holdfast_runtime::tls::AccessMode;

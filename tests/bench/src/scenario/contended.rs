@@ -41,7 +41,7 @@ pub(super) async fn measure(system: &System, options: &BenchOptions) -> Result<V
 }
 
 /// Returns the hand-offs, and the ratio of the highest to the lowest number of grants per client.
-async fn run_contenders(
+pub(super) async fn run_contenders(
     clients: Vec<BenchClient>,
     window: Window,
     lock: &str,

@@ -45,7 +45,7 @@ pub(super) async fn measure(system: &System, options: &BenchOptions) -> Result<V
     for number in 0..FLOOD_CLIENTS {
         let mut client = HoldfastClient::new(access.to(system.address(number % NODES)))?;
         client.open_session(SESSION_SECONDS).await?;
-        flooding.push(BenchClient::Holdfast(client));
+        flooding.push(BenchClient::Holdfast(Box::new(client)));
     }
     let mut runs = Vec::new();
     for (case, flooding) in [("one tenant alone", Vec::new()), ("one tenant beside a flood", flooding)] {

@@ -18,7 +18,7 @@ const AGED_SESSIONS: usize = 5;
 const AGING: (usize, usize) = (50, 202);
 
 #[derive(Clone)]
-struct LockCycle;
+pub(super) struct LockCycle;
 
 impl Operation for LockCycle {
     async fn once(&mut self, client: &mut BenchClient, number: usize) -> Result<()> {

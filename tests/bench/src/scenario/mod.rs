@@ -14,6 +14,8 @@ mod ordinary;
 mod overload;
 mod ranges;
 mod requests;
+mod round_trips;
+mod second_day;
 mod sessions;
 mod watchers;
 
@@ -29,7 +31,8 @@ use crate::figures::Measurement;
 use crate::holdfast::ClusterShape;
 use crate::options::{AccessControl, BenchOptions, SystemKind};
 use crate::scenario::failover::LeaderFault;
-use crate::scenario::requests::RequestMix;
+use crate::scenario::lock_cycle::LockCycle;
+use crate::scenario::requests::{RequestMix, Requests};
 use crate::scenario::watchers::WriteRate;
 use crate::system::System;
 
@@ -57,6 +60,12 @@ pub(super) enum Scenario {
     LockCycle,
     /// All clients contend for one lock
     Contended,
+    /// Writes as the client libraries send them, on a cluster with all defaults on which the ids of the day before expire
+    SecondDayPut,
+    /// The same for lock cycles
+    SecondDayLocks,
+    /// The round trips between the nodes that a write, a lock and a handoff take; they last 40 ms unless another time is given
+    RoundTrips,
     /// A thousand watchers, and one writer that is as fast as they can follow
     Watch,
     /// A thousand watchers, and 50 writes per second
@@ -109,6 +118,9 @@ impl Scenario {
             | Self::Mixed
             | Self::LockCycle
             | Self::Contended
+            | Self::SecondDayPut
+            | Self::SecondDayLocks
+            | Self::RoundTrips
             | Self::Watch
             | Self::WatchLag
             | Self::Hostile
@@ -150,10 +162,11 @@ impl Scenario {
 
     /// Returns the cluster that the scenario runs on.
     pub(super) fn shape(self, usual: ClusterShape) -> ClusterShape {
-        if self == Self::Distant {
-            ClusterShape { network_delay: ordinary::NETWORK_DELAY, ..usual }
-        } else {
-            usual
+        let needs_delay = matches!(self, Self::Distant | Self::RoundTrips) && usual.network_delay.is_zero();
+        ClusterShape {
+            network_delay: if needs_delay { ordinary::NETWORK_DELAY } else { usual.network_delay },
+            has_movable_clock: matches!(self, Self::SecondDayPut | Self::SecondDayLocks),
+            ..usual
         }
     }
 
@@ -172,6 +185,17 @@ impl Scenario {
             Self::Mixed => requests::measure(system, options, RequestMix::Both).await,
             Self::LockCycle => lock_cycle::measure(system, options, sessions).await,
             Self::Contended => contended::measure(system, options).await,
+            Self::SecondDayPut => {
+                let puts = Requests::new(RequestMix::Put, KEYS);
+                Box::pin(second_day::measure(system, options, "put", puts)).await
+            }
+            Self::SecondDayLocks => {
+                Box::pin(second_day::measure(system, options, "lock and unlock", LockCycle)).await
+            }
+            Self::RoundTrips => {
+                let round_trip = 2 * self.shape(options.shape).network_delay;
+                Box::pin(round_trips::measure(system, options, round_trip)).await
+            }
             Self::Watch => watchers::measure(system, options, WriteRate::Adaptive).await,
             Self::WatchLag => watchers::measure(system, options, WriteRate::Fixed).await,
             Self::Sessions => sessions::measure(system, options).await,

@@ -172,7 +172,7 @@ async fn keep_sessions(
 async fn open_groups(leader: SocketAddr) -> Result<Vec<SessionGroup>> {
     let mut opening = JoinSet::new();
     for number in 0..CONNECTIONS {
-        let client = BenchClient::Holdfast(HoldfastClient::new(Access::default().to(leader))?);
+        let client = BenchClient::Holdfast(Box::new(HoldfastClient::new(Access::default().to(leader))?));
         opening.spawn(async move {
             let mut group = open(client, SESSIONS / CONNECTIONS, TTL_SECONDS).await?;
             group.client.lock(&format!("held-{number}")).await?;

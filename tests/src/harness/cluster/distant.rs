@@ -59,8 +59,7 @@ impl Cluster {
             cluster.first_start(index).await?;
             let addresses = cluster.nodes[index].addresses();
             for target in [addresses.peer, addresses.api] {
-                let listener = TcpListener::bind((RELAY_HOST, target.port())).await?;
-                relays.spawn(relay_all(listener, target, delay));
+                add_delayed_relay(&mut relays, target, delay).await?;
             }
         }
         let cluster = cluster.formed().await?;
@@ -79,6 +78,18 @@ impl Cluster {
         task.spawn(relay_all(listener, target, delay));
         Ok((url, task))
     }
+}
+
+/// Starts a relay to `target` with `delay` in each direction, and returns its address.
+pub async fn add_delayed_relay(
+    relays: &mut JoinSet<()>,
+    target: SocketAddr,
+    delay: Duration,
+) -> Result<SocketAddr> {
+    let listener = TcpListener::bind((RELAY_HOST, target.port())).await?;
+    let address = listener.local_addr()?;
+    relays.spawn(relay_all(listener, target, delay));
+    Ok(address)
 }
 
 async fn relay_all(listener: TcpListener, target: SocketAddr, delay: Duration) {

@@ -13,6 +13,7 @@ use reqwest::StatusCode;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
+pub use self::distant::add_delayed_relay;
 pub use self::relayed::Relays;
 use crate::harness::binary::Binary;
 use crate::harness::http::http_builder;
