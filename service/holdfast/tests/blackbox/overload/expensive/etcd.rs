@@ -213,6 +213,8 @@ pub(super) async fn requests(
     let mut table = Table { methods: methods()?, covered: BTreeSet::new(), all: Vec::new() };
     table.add("Range", Reader, &RangeRequest { sort_target: 4, ..under("large") });
     table.add("Range of the past", Reader, &RangeRequest { revision, sort_target: 3, ..under("many") });
+    table.add("RangeStream", Reader, &under("large"));
+    table.add("RangeStream of the past", Reader, &RangeRequest { revision, ..under("many") });
     table.add(
         "Put",
         Writer,
