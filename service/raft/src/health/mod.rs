@@ -63,6 +63,8 @@ const IDLE_SYNCS: u32 = 4;
 const ELECTION_SYNCS: u32 = 3;
 /// The interval between the pre-votes of a follower whose leader is unfit.
 const CAMPAIGN_PERIOD: Duration = Duration::from_millis(500);
+/// The size of a jumbo frame.
+const PACKET_BYTES_MAX: usize = 9_000;
 
 /// A fault of one member.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -81,7 +83,7 @@ pub struct HealthProblem {
 pub(super) struct Health {
     /// Until when a large request of this node may hold up its calls to the leader.
     uploading_until: Mutex<Option<tokio::time::Instant>>,
-    /// The responses to forwarded requests. A poll can wait behind many of those.
+    /// The responses to large forwarded requests. A poll can wait behind many of those.
     forward_responses: AtomicU64,
     /// The highest commit index that a leader has sent.
     leader_commit: AtomicU64,
@@ -351,9 +353,12 @@ impl Handle {
         }
     }
 
-    /// Notes that the leader has responded to a forwarded request.
-    pub(crate) fn note_forward_response(&self) {
-        self.inner.health.forward_responses.fetch_add(1, Ordering::Relaxed);
+    /// Notes that the leader has responded to a forwarded request of this size. A small one shows nothing, because it also passes a
+    /// link that drops full packets.
+    pub(crate) fn note_forward_response(&self, bytes: usize) {
+        if bytes > PACKET_BYTES_MAX {
+            self.inner.health.forward_responses.fetch_add(1, Ordering::Relaxed);
+        }
     }
 
     /// Returns the time for which the leader has sent heartbeats, but responded to no call.

@@ -50,10 +50,11 @@ impl Handle {
         let peer = self.inner.pool.latest(to).unwrap_or_else(|| self.inner.pool.peer(to, &member.peer));
         // The caller has just heard from the member, so an earlier failed dial says nothing. It paces its own retries.
         peer.reset_backoff();
-        self.note_upload(payload.len());
+        let bytes = payload.len();
+        self.note_upload(bytes);
         let result = peer.call(CallChannel::Append, KIND_FORWARD, payload, timeout).await;
         if result.is_ok() && status.leader == Some(to) {
-            self.note_forward_response();
+            self.note_forward_response(bytes);
         }
         match result {
             Ok(response) if response.first() == Some(&ACCEPTED) => Ok(response.slice(1..)),

@@ -45,8 +45,12 @@ var (
 	etcdData     = flag.String("etcd-data", "", "for etcd: a data directory, which has the order of the writes")
 )
 
+// verdicts is the standard output. The checker prints differences there too, so main sends those to the standard error.
+var verdicts = os.Stdout
+
 func main() {
 	flag.Parse()
+	os.Stdout = os.Stderr
 	config := zap.NewDevelopmentConfig()
 	config.Level = zap.NewAtomicLevelAt(zap.ErrorLevel)
 	config.DisableStacktrace = true
@@ -56,10 +60,10 @@ func main() {
 	}
 	verdict, err := run(logger, mixes[*mixName], strings.Split(*endpointList, ","))
 	if err != nil {
-		fmt.Println("failed:", err)
+		fmt.Fprintln(verdicts, "failed:", err)
 		os.Exit(1)
 	}
-	fmt.Println("passed:", verdict)
+	fmt.Fprintln(verdicts, "passed:", verdict)
 }
 
 func run(logger *zap.Logger, mix traffic.Traffic, endpoints []string) (string, error) {
@@ -151,7 +155,7 @@ func send(ctx context.Context, logger *zap.Logger, mix traffic.Traffic, endpoint
 	if err != nil {
 		return err
 	}
-	fmt.Println("ready")
+	fmt.Fprintln(verdicts, "ready")
 	if _, err := io.Copy(io.Discard, os.Stdin); err != nil {
 		return err
 	}
