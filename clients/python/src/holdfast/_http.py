@@ -131,7 +131,7 @@ class Connection(asyncio.Protocol):
                 self._transport = await loop.start_tls(plain, self, self.context, server_hostname=name)
 
     async def _connect_socket(self, url: Url) -> asyncio.Transport:
-        """Tries the addresses in turn. uvloop cannot try them side by side, and asyncio leaks a socket if that is cancelled."""
+        """Tries the addresses in turn. uvloop cannot race them, and asyncio leaks a socket if a race is cancelled."""
         loop = asyncio.get_running_loop()
         *earlier, last = await _addresses(url)
         share = max(_CONNECT_TIMEOUT / (len(earlier) + 1), _ADDRESS_TIMEOUT_MIN)

@@ -259,7 +259,8 @@ fn a_config_write_reads_and_writes_few_rows() {
     store.outcome(try_own("l", "x")).unwrap();
     store.outcome(release("l", "x")).unwrap();
     store.outcome(super::put("k", "one")).unwrap();
-    let counted = CountingTables { tables: &store.tables, gets: 0.into(), scans: 0.into() };
+    let counted =
+        CountingTables { tables: &store.tables, gets: 0.into(), scans: 0.into(), age_scans: 0.into() };
     let proposal = store.proposal(super::put("k", "two"), None);
     let mut batch = store.machine.batch(&counted);
     assert!(batch.apply(leader(), &proposal).unwrap().outcome.is_ok());
@@ -279,18 +280,17 @@ fn expired_ids_take_one_scan_for_a_hundred() {
     let time = store.machine.meta().time.after_ms(store.machine.meta().settings.tombstone_ms);
     let tick = Proposal { time, ..store.proposal(Command::Tick, None) };
     let mut scans = Vec::new();
-    for left in [136, 72, 8, 0, 0] {
-        let counted = CountingTables { tables: &store.tables, gets: 0.into(), scans: 0.into() };
+    for left in [136, 72, 8, 0] {
+        let counted =
+            CountingTables { tables: &store.tables, gets: 0.into(), scans: 0.into(), age_scans: 0.into() };
         let mut machine = store.machine.clone();
         machine.batch(&counted).apply(leader(), &tick).unwrap().outcome.unwrap();
-        scans.push(counted.scans.get());
+        scans.push(counted.age_scans.get());
         store.apply_proposal(&tick).outcome.unwrap();
         assert_eq!(store.machine.meta().counters.tombstones, left);
         assert_eq!(store.machine.has_expired_ids(), left > 0);
     }
-    // The last tick has deleted nothing, so it shows the scans that every tick makes.
-    let for_ids: u32 = scans.iter().map(|count| count - scans[4]).sum();
-    assert!(for_ids <= 3, "{scans:?}");
+    assert_eq!(scans, [1, 0, 1, 0]);
 }
 
 /// Tables that count their reads.
@@ -298,6 +298,8 @@ struct CountingTables<'a> {
     tables: &'a MemoryTables,
     gets: std::cell::Cell<u32>,
     scans: std::cell::Cell<u32>,
+    /// Those of the scans that read the index of tombstones.
+    age_scans: std::cell::Cell<u32>,
 }
 
 impl Tables for CountingTables<'_> {
@@ -314,6 +316,7 @@ impl Tables for CountingTables<'_> {
         limit: usize,
     ) -> Result<Vec<crate::domain::Row>, crate::domain::Fault> {
         self.scans.set(self.scans.get() + 1);
+        self.age_scans.set(self.age_scans.get() + u32::from(table == crate::domain::Table::Age));
         self.tables.range(table, from, to, limit)
     }
 
