@@ -142,6 +142,8 @@ async fn c4_a_wait_outlasts_a_retryable_429() -> Result<()> {
         }
         let release = async {
             case.wait_for_queue(1).await?;
+            // A request that creates the session may only queue, and be followed by one that waits.
+            waiting_requests(case, 1).await?;
             Ok(rival.release().await?)
         };
         let (granted, ()) = during(case.call("lock", json!({ "forever": true })), release).await?;
