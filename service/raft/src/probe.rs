@@ -50,7 +50,7 @@ pub enum RaftStep<'a> {
     InWindow(AppendFault),
 }
 
-/// What can happen to an append.
+/// A fault of a pipelined append.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum AppendFault {

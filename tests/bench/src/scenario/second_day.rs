@@ -20,9 +20,9 @@ use crate::system::{NODES, System};
 const DAY: Duration = Duration::from_secs(24 * 3_600);
 /// The first run is longer by the time that the restart after it may take.
 const RESTART_TIME: Duration = Duration::from_secs(4);
-/// How long after a move of the clock the first id must expire. It is far above the time of an election.
+/// Timeout for the first id to expire after the clock has jumped. It is much longer than an election.
 const EXPIRY_TIMEOUT: Duration = Duration::from_secs(10);
-/// A move of the clock is lost if it starts an election, because the replicated clock stands still without a leader.
+/// Maximum number of clock jumps. A jump that triggers an election is lost, because only a leader advances the replicated clock.
 const MOVES_MAX: u32 = 5;
 
 /// Measures the operation with the largest number of clients, and the first target.
