@@ -37,9 +37,10 @@ impl Handle {
     /// Records that the cluster has a leader with a quorum. A pause of `outage_min` between two calls is an outage.
     pub fn note_service(&self, outage_min: Duration) {
         let now = Instant::now();
-        let has_standbys = self.has_standbys();
+        // Only the state of a leader is sure to be complete.
+        let may_have_standbys = self.status().leading.is_none() || self.has_standbys();
         let mut times = self.inner.fencing.0.lock();
-        if has_standbys && times.in_service_until.is_none_or(|until| until < now) {
+        if may_have_standbys && times.in_service_until.is_none_or(|until| until < now) {
             times.window_end = Some(now + WINDOW);
         }
         times.in_service_until = Some(now + outage_min);

@@ -18,18 +18,18 @@ use holdfast_api::succession::{HandoverRequest, ReplacedNotice, SuccessorView};
 use holdfast_api::terminal::printable;
 use holdfast_core::Revision;
 use holdfast_core::domain::{Predecessor, Replacement};
-use tokio::sync::mpsc;
-use tokio::time::sleep;
+use tokio::sync::{mpsc, watch};
+use tokio::time::{sleep, timeout};
 
 use super::primary::{configured_ca, own_trust, url_like};
 use crate::config::NodeConfig;
 use crate::service::Service;
 
-/// The pause between two calls to an endpoint that gives no response.
-const SILENT_PAUSE: Duration = Duration::from_millis(250);
+/// The pause between two calls to an endpoint whose cluster may not be retired yet.
+const UNSETTLED_PAUSE: Duration = Duration::from_millis(250);
 /// The pause after a response that leaves nothing to do.
 const SETTLED_PAUSE: Duration = Duration::from_secs(1);
-/// The pause after a rejection, which only an administrator can mend.
+/// The pause after the rejection of all tokens, which only an administrator can mend.
 const REJECTED_PAUSE: Duration = Duration::from_secs(5);
 /// The timeout of a call. A short one replaces a connection attempt that began while the network was down.
 const CALL_TIMEOUT: Duration = Duration::from_secs(1);
@@ -97,58 +97,80 @@ impl Fence<'_> {
         view
     }
 
-    /// Sends notices to one endpoint. It ends only once it has retired a cluster that is too old to record its successor.
+    /// Works on one endpoint. It ends only once it has retired a cluster that is too old to record its successor.
     async fn notify(&self, endpoint: String) {
+        // The tokens are tried beside the notices, which must not pause: a member that rejects the secret may only lag.
+        let (unretired, watched) = watch::channel(None);
+        tokio::select! {
+            () = self.send_notices(&endpoint, &unretired) => {}
+            () = self.try_tokens(&endpoint, watched) => {}
+        }
+    }
+
+    /// Sends notices, and keeps in `unretired` the id of a cluster that has not accepted the last one.
+    async fn send_notices(&self, endpoint: &str, unretired: &watch::Sender<Option<String>>) {
         let mut notice = ReplacedNotice::new(self.old.cluster_id.clone(), self.successor());
         notice.secret.clone_from(&self.old.contact.secret);
+        let publish = |cluster_id: Option<String>| {
+            if cluster_id.is_none() {
+                self.report(endpoint, None);
+            }
+            unretired.send_replace(cluster_id);
+        };
         // Nothing can be reached at an invalid address.
-        while let Ok(client) = self.anonymous().endpoints([&endpoint]).deadline(CALL_TIMEOUT).build() {
-            let unretired = loop {
-                if self.is_own_address(&endpoint) {
-                    break None;
-                }
+        while let Ok(client) = self.anonymous().endpoints([endpoint]).deadline(CALL_TIMEOUT).build() {
+            while !self.is_own_address(endpoint) {
                 // An administrator who retires this cluster has chosen its rival.
                 let rank = self.old.outranked_below.filter(|_| !self.service.operating_view().retired);
                 notice.outranked_below = rank.map(Revision::as_u64);
-                match client.notify_replaced(&notice).await {
-                    Ok(Answer { value, .. }) if value.needs_handover.is_some() => break value.needs_handover,
+                let (cluster_id, pause) = match client.notify_replaced(&notice).await {
+                    Ok(Answer { value, .. }) if value.needs_handover.is_some() => {
+                        (value.needs_handover, UNSETTLED_PAUSE)
+                    }
                     // It may have had no leader.
                     Ok(Answer { value, cluster_id, .. })
                         if !value.retired && cluster_id.as_ref() == Some(&self.old.cluster_id) =>
                     {
-                        break None;
+                        (None, UNSETTLED_PAUSE)
                     }
                     Ok(Answer { value, cluster_id, .. }) => {
                         cluster_id.into_iter().filter(|_| value.retired).for_each(|id| self.note_retired(id));
                         value.successor_api.into_iter().for_each(|api| self.add_rival(api));
+                        (None, SETTLED_PAUSE)
                     }
                     // A node of 0.3.0 lacks the route.
-                    Err(error) if is_rejection(&error) => break Some(self.old.cluster_id.clone()),
-                    Err(_) => break None,
-                }
-                self.report(&endpoint, None);
-                sleep(SETTLED_PAUSE).await;
-            };
-            let Some(cluster_id) = unretired else {
-                self.report(&endpoint, None);
-                sleep(SILENT_PAUSE).await;
-                continue;
-            };
-            let pause = match self.retire_with_token(&endpoint, &cluster_id).await {
+                    Err(error) if is_rejection(&error) => (Some(self.old.cluster_id.clone()), SETTLED_PAUSE),
+                    Err(_) => break,
+                };
+                publish(cluster_id);
+                sleep(pause).await;
+            }
+            publish(None);
+            sleep(UNSETTLED_PAUSE).await;
+        }
+    }
+
+    /// Tries the tokens for as long as `unretired` names a cluster.
+    async fn try_tokens(&self, endpoint: &str, mut unretired: watch::Receiver<Option<String>>) {
+        while let Ok(Some(cluster_id)) = unretired.wait_for(Option::is_some).await.map(|id| id.clone()) {
+            let pause = match self.retire_with_token(endpoint, &cluster_id).await {
                 Ok(Retired::ForGood) => SETTLED_PAUSE,
                 Ok(Retired::UntilResumed) => {
                     self.note_retired(cluster_id);
-                    return self.report(&endpoint, None);
+                    return self.report(endpoint, None);
                 }
                 // The address leads to another cluster of 0.3.0.
                 Err(Some(error)) if error.code() == Some(ErrorCode::InvalidField) => REJECTED_PAUSE,
                 Err(Some(error)) => {
-                    self.report(&endpoint, Some(&error.to_string()));
+                    if unretired.borrow().is_some() {
+                        self.report(endpoint, Some(&error.to_string()));
+                    }
                     REJECTED_PAUSE
                 }
-                Err(None) => SILENT_PAUSE,
+                Err(None) => UNSETTLED_PAUSE,
             };
-            sleep(pause).await;
+            // A node that has restarted meanwhile waits only briefly, so the rejection of its last run does not count.
+            drop(timeout(pause, unretired.wait_for(Option::is_none)).await);
         }
     }
 

@@ -32,11 +32,17 @@ impl Regions {
     }
 
     async fn start_with(primary_args: &[&str]) -> Result<Self> {
+        Self::following(Self::start_primary(primary_args).await?).await
+    }
+
+    async fn start_primary(primary_args: &[&str]) -> Result<Cluster> {
         let args = primary_args.iter().map(|arg| (*arg).to_owned()).collect();
         let options = NodeOptions { args, env: Vec::new() };
         let security = Security::generate()?;
-        let primary =
-            Cluster::start_secured(&Binary::locate()?, 1, AccessMode::Enforced, &security, &options).await?;
+        Cluster::start_secured(&Binary::locate()?, 1, AccessMode::Enforced, &security, &options).await
+    }
+
+    async fn following(primary: Cluster) -> Result<Self> {
         let scratch = Scratch::durable()?;
         let token_file = scratch.path().join("token");
         std::fs::write(&token_file, primary.create_token("standby").await?)?;
@@ -80,13 +86,26 @@ impl Regions {
         Ok(())
     }
 
+    /// Waits until the successor reports that the old primary has rejected it.
+    async fn wait_for_rejection(&self) -> Result<()> {
+        let successor = self.standby.admin()?;
+        let reported = poll("the report of the old primary", TIMEOUT, async || {
+            let health = format!("{:?}", successor.cluster_health().await);
+            if health.contains("may not retire it") { Polled::Ready(()) } else { Polled::NotYet(health) }
+        });
+        reported.await
+    }
+
     /// Starts the old primary, which must take no write from its first moment on.
     async fn check_primary_returns_retired(&mut self) -> Result<()> {
         self.primary.node_mut(0).start()?;
         let admin = self.primary.admin()?;
         tokio::select! {
             ended = wait_ended(&self.primary, 0) => ended,
-            Ok(revision) = put(&admin, "key", "old") => anyhow::bail!("the old primary has written revision {revision}"),
+            Ok(revision) = put(&admin, "key", "old") => {
+                let log = self.primary.nodes()[0].log_tail();
+                anyhow::bail!("the old primary has written revision {revision}; its log ends:\n{log}")
+            }
         }
     }
 }
@@ -96,6 +115,31 @@ async fn a_forced_successor_needs_no_flag_and_no_token_of_the_old_primary() -> R
     let mut regions = Regions::start().await?;
     regions.primary.node_mut(0).kill()?;
     regions.switch_and_drop_flags(&["--force"]).await?;
+    regions.check_primary_returns_retired().await
+}
+
+/// A member that has not replayed its log yet rejects the successor in the same way as the early copy does here.
+#[tokio::test]
+async fn a_rejection_from_an_outdated_state_does_not_pause_the_notices() -> Result<()> {
+    let mut primary = Regions::start_primary(&[]).await?;
+    let scratch = Scratch::durable()?;
+    let (early, current) = (scratch.path().join("early"), scratch.path().join("current"));
+    let dir = primary.nodes()[0].data_dir().to_owned();
+    primary.node_mut(0).stop().await?;
+    ensure!(Command::new("cp").arg("-a").args([&dir, &early]).status().context("cp")?.success());
+    primary.node_mut(0).start()?;
+    put(&primary.admin()?, "key", "first").await?;
+    let mut regions = Regions::following(primary).await?;
+    regions.primary.node_mut(0).kill()?;
+    regions.switch_and_drop_flags(&["--force"]).await?;
+
+    std::fs::rename(&dir, &current)?;
+    std::fs::rename(&early, &dir)?;
+    regions.primary.node_mut(0).start()?;
+    regions.wait_for_rejection().await?;
+    regions.primary.node_mut(0).kill()?;
+    std::fs::rename(&dir, &early)?;
+    std::fs::rename(&current, &dir)?;
     regions.check_primary_returns_retired().await
 }
 
@@ -150,12 +194,7 @@ async fn the_secret_of_a_standby_ends_with_its_role() -> Result<()> {
     regions.switch_and_drop_flags(&["--force", "--ignore=rights"]).await?;
     regions.primary.node_mut(0).start()?;
 
-    let successor = regions.standby.admin()?;
-    let reported = poll("the report of the old primary", TIMEOUT, async || {
-        let health = format!("{:?}", successor.cluster_health().await);
-        if health.contains("may not retire it") { Polled::Ready(()) } else { Polled::NotYet(health) }
-    });
-    reported.await?;
+    regions.wait_for_rejection().await?;
     put(&regions.primary.admin()?, "key", "still").await?;
     Ok(())
 }
