@@ -1,7 +1,6 @@
 //! The peer call that carries forwarded client requests. Its payload is opaque here: the service layer encodes it.
 //!
-//! It uses the sender's append connection, which is idle on every node but the leader. Forwarded requests therefore never
-//! delay a vote or a heartbeat.
+//! It normally uses the sender's append connection, which is idle on every node but the leader, so that it delays no vote.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -41,6 +40,7 @@ impl Handle {
     pub async fn forward(
         &self,
         to: NodeId,
+        channel: CallChannel,
         payload: Bytes,
         timeout: Duration,
     ) -> Result<Bytes, ForwardError> {
@@ -52,7 +52,7 @@ impl Handle {
         peer.reset_backoff();
         let bytes = payload.len();
         self.note_upload(bytes);
-        let result = peer.call(CallChannel::Append, KIND_FORWARD, payload, timeout).await;
+        let result = peer.call(channel, KIND_FORWARD, payload, timeout).await;
         if result.is_ok() && status.leader == Some(to) {
             self.note_forward_response(bytes);
         }

@@ -1,4 +1,4 @@
-//! A forwarded request that is delayed until its recipient leads a second time.
+//! Forwarded requests that are delayed on their way to the leader.
 
 use anyhow::{Result, ensure};
 use holdfast_tests::harness::openapi::{BufferedResponse, send};
@@ -6,7 +6,7 @@ use holdfast_tests::harness::{Cluster, NodeOptions, Polled, Relay, Shell, poll};
 use reqwest::RequestBuilder;
 use serde_json::json;
 
-use super::{CONFIG, LONG_MS, NodeApi, TIMEOUT};
+use super::{CONFIG, LONG_MS, NodeApi, TIMEOUT, succeed};
 
 /// The observer, which forwards the requests.
 const SENDER: usize = 2;
@@ -38,6 +38,21 @@ async fn an_attempt_from_an_earlier_term_is_not_executed() -> Result<()> {
         ensure!(unknown.status == 504, "{}", unknown.text());
         ensure!(sender.read(LATE).await? == "new", "the late write was applied");
         Ok(())
+    };
+    result.await.map_err(|error| cluster.explain(error))
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_silent_connection_to_the_leader_ends_no_session() -> Result<()> {
+    let (cluster, relays) = Cluster::start_relayed(2, 2, &NodeOptions::default()).await?;
+    let result = async {
+        make_lead(&cluster, 0).await?;
+        let follower = NodeApi::of(&cluster, 1);
+        // That is less than it takes to replace the connection.
+        follower.create_session(LATE, &json!({ "ttl_ms": 4_000 })).await?;
+        let hold = relays.peers[0].hold(LATE, 1);
+        succeed(follower.http.post(format!("{}/v1/sessions/{LATE}/keepalive", follower.url))).await?;
+        hold.wait_held(TIMEOUT).await
     };
     result.await.map_err(|error| cluster.explain(error))
 }

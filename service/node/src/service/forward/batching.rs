@@ -10,6 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use holdfast_core::domain::Level;
 use holdfast_core::{NodeId, Revision};
+use holdfast_peer::CallChannel;
 use holdfast_raft::{ForwardError, Handle};
 use holdfast_runtime::batch_window::{BatchLimits, BatchWindow};
 use parking_lot::Mutex;
@@ -36,13 +37,15 @@ const BULK_BYTES_MAX: usize = 4 << 20;
 const GATHER_YIELDS_MAX: usize = 16;
 /// How long a leader without forwarding is not asked again. It may be upgraded and lead again in the same term.
 const UNSUPPORTED_PAUSE: Duration = Duration::from_secs(1);
+/// Renewals without a response are repeated on the control connection after this time.
+const RENEWAL_REPEAT_DELAY: Duration = Duration::from_millis(500);
 
 /// A kind of work with a queue of its own.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::service) enum Lane {
     /// Read-index rounds. All requests in a batch share one operation.
     ReadIndex,
-    /// Renewals, which need no disk.
+    /// Renewals, which need no disk, and may be executed twice.
     Lease,
     /// Writes that free something, which the leader prefers under overload.
     Release,
@@ -197,7 +200,7 @@ impl LeaderLink {
             }];
         }
         let request_ids = request_ids.into_iter().flatten().collect();
-        let response = self.exchange(&ForwardedCall::Batch { operations, request_ids }).await;
+        let response = self.exchange(lane, &ForwardedCall::Batch { operations, request_ids }).await;
         for (at, result) in results.into_iter().enumerate() {
             let forwarded = response.as_ref().map_err(|error| *error).and_then(|batch| {
                 let encoded = batch.results.get(if is_shared { 0 } else { at });
@@ -247,8 +250,17 @@ impl LeaderLink {
         batch
     }
 
-    async fn exchange(&self, batch: &ForwardedCall) -> Result<BatchResults, ForwardError> {
-        let first = self.send(batch).await;
+    async fn exchange(&self, lane: Lane, batch: &ForwardedCall) -> Result<BatchResults, ForwardError> {
+        // It takes seconds to notice that a connection has gone silent, and a short session would expire meanwhile.
+        let repeated = async {
+            tokio::time::sleep(RENEWAL_REPEAT_DELAY).await;
+            self.send(CallChannel::Control, batch).await
+        };
+        let first = tokio::select! {
+            biased;
+            result = self.send(CallChannel::Append, batch) => result,
+            Ok(chunk) = repeated, if lane == Lane::Lease => Ok(chunk),
+        };
         if matches!(first, Err(ForwardError::Unsupported)) {
             *self.unsupported_until.lock() = Some(Instant::now() + UNSUPPORTED_PAUSE);
         }
@@ -256,16 +268,16 @@ impl LeaderLink {
         let mut response = Vec::from(bytes);
         while let Some(id) = remainder {
             // The batch was executed, whatever happens to this call.
-            let next =
-                self.send(&ForwardedCall::Remainder(id)).await.map_err(|_| ForwardError::NoResponse)?;
+            let next = self.send(CallChannel::Append, &ForwardedCall::Remainder(id)).await;
+            let next = next.map_err(|_| ForwardError::NoResponse)?;
             response.extend_from_slice(&next.bytes);
             remainder = next.remainder;
         }
         postcard::from_bytes(&response).map_err(|_| ForwardError::NoResponse)
     }
 
-    async fn send(&self, call: &ForwardedCall) -> Result<ResponseChunk, ForwardError> {
-        let response = self.raft.forward(self.leader, encode(call), ATTEMPT_TIMEOUT).await?;
+    async fn send(&self, channel: CallChannel, call: &ForwardedCall) -> Result<ResponseChunk, ForwardError> {
+        let response = self.raft.forward(self.leader, channel, encode(call), ATTEMPT_TIMEOUT).await?;
         postcard::from_bytes(&response).map_err(|_| ForwardError::NoResponse)
     }
 }
