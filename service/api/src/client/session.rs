@@ -31,8 +31,10 @@ use crate::{
     sessions::{KeepaliveView, SessionRequest, SessionView},
 };
 
-/// The minimum timeout of a keepalive attempt.
-const KEEPALIVE_ATTEMPT_MIN: Duration = Duration::from_millis(100);
+/// The minimum timeout of a keepalive attempt. Hedges get past a node that hangs, so a shorter one would only discard slow responses.
+const KEEPALIVE_ATTEMPT_MIN: Duration = Duration::from_secs(1);
+/// The shortest interval of keepalives.
+const RENEWAL_INTERVAL_MIN: Duration = Duration::from_millis(100);
 
 /// A builder for a [`Session`]. Created by [`Client::session`].
 #[derive(Debug, Clone)]
@@ -116,7 +118,7 @@ impl SessionBuilder {
     /// Sends keepalives at this interval, of at least 100 ms, if that is less than a fifth of the TTL. The session then
     /// outlasts a longer outage, because more of its lease is left when one begins.
     pub fn renew_every(mut self, interval: Duration) -> Self {
-        self.client.timeouts.renewal = interval.max(KEEPALIVE_ATTEMPT_MIN);
+        self.client.timeouts.renewal = interval.max(RENEWAL_INTERVAL_MIN);
         self
     }
 
@@ -326,7 +328,8 @@ impl KeepaliveHandle {
         ttl: Duration,
         wait: Wait,
     ) -> Result<(Self, KeepaliveView), ClientError> {
-        let reply = keepalive_client(client, ttl, ttl).during(wait).send_keepalive(id).await?;
+        // No lease can run out yet. Attempts that are given up early would keep the session and its locks for the whole wait.
+        let reply = keepalive_client(client, ttl, Duration::MAX).during(wait).send_keepalive(id).await?;
         let view = read_json::<KeepaliveView>(&reply)?.value;
         let handle = Self::start(client, id, ttl, reply.sent_at);
         handle.lease.renew(reply.sent_at, view.claims.clone());
@@ -345,15 +348,11 @@ impl KeepaliveHandle {
     }
 }
 
-/// Returns a timeout short enough to try other endpoints within the lease if one hangs.
-fn keepalive_attempt_timeout(client: &Client, ttl: Duration) -> Duration {
-    client.timeouts.attempt.min((ttl / 6).max(KEEPALIVE_ATTEMPT_MIN))
-}
-
 /// Returns a client whose timeouts suit these TTLs. About ten hedges fit into a quarter of the shortest, and a slow response
 /// still counts for the longest.
 pub(super) fn keepalive_client(client: &Client, shortest: Duration, longest: Duration) -> Client {
-    let mut client = client.with_attempt_timeout(keepalive_attempt_timeout(client, longest));
+    let attempt = client.timeouts.attempt.min((longest / 6).max(KEEPALIVE_ATTEMPT_MIN));
+    let mut client = client.with_attempt_timeout(attempt);
     client.timeouts.hedge = client.timeouts.hedge.max(shortest / 40);
     client
 }
@@ -415,7 +414,9 @@ impl KeepaliveTask {
     /// keepalive.
     async fn release_abandoned(&self, until: LeaseTime) {
         let clock = self.client.clock();
-        let client = self.client.with_deadline(keepalive_attempt_timeout(&self.client, self.lease.ttl()));
+        // A release must not hold up the next keepalive for long.
+        let client =
+            self.client.with_deadline(self.client.timeouts.attempt.min(keepalives::period(&self.lease)));
         while clock.now() < until
             && let Some(path) = self.abandoned.pop()
         {

@@ -45,6 +45,26 @@ async fn a_session_is_kept_alive_beyond_its_ttl() {
 }
 
 #[tokio::test]
+async fn a_slow_response_to_a_keepalive_counts_even_with_the_shortest_ttl() {
+    let clock = Arc::new(ManualClock::default());
+    let ttl = Duration::from_secs(1);
+    let mut view = session_view("s");
+    view.ttl_ms = 1_000;
+    let (respond, signal) = oneshot::channel();
+    let slow = MockAction::RespondWhen(signal, json(200, &keepalive_view(Vec::new())));
+    let server = MockServer::start([MockAction::Respond(json(201, &view)), slow, MockAction::Hang]).await;
+    let session = client_on(&clock, &[&server]).session(ttl).start().await.unwrap();
+    let renewed = session.lease().renewed();
+    clock.advance(ttl / 5);
+    server.wait_for(2).await;
+    // This is the latency of the network.
+    tokio::time::sleep(ttl / 4).await;
+    respond.send(()).unwrap();
+    with_timeout(renewed).await;
+    assert_eq!(server.requests().len(), 2);
+}
+
+#[tokio::test]
 async fn only_a_session_that_the_shared_keepalive_missed_sends_its_own() {
     let clock = Arc::new(ManualClock::default());
     let shared = json(200, &serde_json::json!({ "renewed": { "a": keepalive_view(Vec::new()) } }));
