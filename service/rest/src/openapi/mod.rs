@@ -165,8 +165,8 @@ fn described(mut schemas: Schemas) -> Map<String, Value> {
             "type": ["array", "null"],
         });
         schemas[request]["properties"]["new_session"] = json!({
-            "description": "Creates `session` with these settings in the same commit, unless it exists. The session stays even if \
-                            the claim is rejected.",
+            "description": "Creates `session` with these settings in the same commit, unless it exists with the same ones. Other \
+                            settings give `session-exists`. The session stays even if the claim is rejected.",
             "oneOf": [{ "type": "null" }, { "$ref": "#/components/schemas/SessionRequest" }],
         });
     }
