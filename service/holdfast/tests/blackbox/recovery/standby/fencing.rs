@@ -123,7 +123,8 @@ async fn a_forced_successor_needs_no_flag_and_no_token_of_the_old_primary() -> R
 async fn a_rejection_from_an_outdated_state_does_not_pause_the_notices() -> Result<()> {
     let mut primary = Regions::start_primary(&[]).await?;
     let scratch = Scratch::durable()?;
-    let (early, current) = (scratch.path().join("early"), scratch.path().join("current"));
+    let early = scratch.path().join("early");
+    let current = scratch.path().join("current");
     let dir = primary.nodes()[0].data_dir().to_owned();
     primary.node_mut(0).stop().await?;
     ensure!(Command::new("cp").arg("-a").args([&dir, &early]).status().context("cp")?.success());
