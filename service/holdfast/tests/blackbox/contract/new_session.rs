@@ -77,6 +77,28 @@ async fn a_session_that_cannot_be_created_leaves_the_lock_free() -> Result<()> {
 }
 
 #[tokio::test]
+async fn every_kind_of_claim_rejects_a_session_that_exists_with_other_settings() -> Result<()> {
+    let cluster = Cluster::start(1).await?;
+    ensure!(call(&cluster, 0, Method::PUT, "sessions/live", json!({ "ttl_ms": 600_000 })).await?.0 == 201);
+    let claim = json!({ "session": "live", "new_session": { "lock_delay_ms": 7 } });
+    let mut set = claim.clone();
+    set["locks"] = json!([{ "name": "job" }]);
+    for (method, path, body) in [
+        (Method::POST, "locks/job/claims", &claim),
+        (Method::POST, "elections/chair/candidates", &claim),
+        (Method::PUT, "elections/chair/candidates/a", &claim),
+        (Method::PUT, "lock-sets/a", &set),
+    ] {
+        let path = format!("namespaces/default/{path}");
+        let (status, problem) = call(&cluster, 0, method, &path, body.clone()).await?;
+        ensure!(status == 409 && problem["code"] == "session-exists", "{path}: {problem}");
+    }
+    let (_, session) = call(&cluster, 0, Method::GET, "sessions/live", Value::Null).await?;
+    ensure!(session["claims"] == json!([]), "{session}");
+    Ok(())
+}
+
+#[tokio::test]
 async fn a_rejection_does_not_deny_that_the_session_was_created() -> Result<()> {
     let cluster = Cluster::start(1).await?;
     let body = json!({ "session": "a", "new_session": {} });
