@@ -50,7 +50,7 @@ pub(super) const VERSIONS: RangeInclusive<u8> = PROTOCOL_VERSION..=PROTOCOL_VERS
 pub enum Channel {
     /// Log entries, in order.
     Append = 1,
-    /// Votes, heartbeats, leader transfer: small and urgent.
+    /// Votes, heartbeats, leader transfer, repeated renewals: small and urgent.
     Control = 2,
     /// One transfer of files.
     Snapshot = 3,

@@ -90,18 +90,18 @@ pub(super) fn peers(registry: &mut Registry, peers: &PeerMetrics) {
     let (round_trips, micros) = peers.control_rtt_micros();
     register! { registry,
         /// Bytes exchanged with peers since process start, including frame headers and excluding handshakes. `channel` is
-        /// `append` (log entries, forwarded requests), `control` (votes, heartbeats, leadership transfer) or `snapshot`;
+        /// `append` (log entries, forwarded requests), `control` (votes, heartbeats, leadership transfer, repeated renewals) or `snapshot`;
         /// `direction` is `in` (received) or `out` (sent)
         "raft_peer_bytes" => gauges(["channel", "direction"], bytes.concat()),
         /// Number of frames exchanged with peers since process start, excluding handshakes. `channel` is `append` (log entries,
-        /// forwarded requests), `control` (votes, heartbeats, leadership transfer) or `snapshot`; `direction` is `in` (received)
+        /// forwarded requests), `control` (votes, heartbeats, leadership transfer, repeated renewals) or `snapshot`; `direction` is `in` (received)
         /// or `out` (sent)
         "raft_peer_frames" => gauges(["channel", "direction"], frames.concat()),
         /// Number of connections that this node has opened to peers since process start. `channel` is `append` (log entries,
-        /// forwarded requests), `control` (votes, heartbeats, leadership transfer) or `snapshot`
+        /// forwarded requests), `control` (votes, heartbeats, leadership transfer, repeated renewals) or `snapshot`
         "raft_peer_connects" => gauges(["channel"], channels.map(|(name, it)| ([name], it.connects()))),
         /// Number of failed attempts to connect to a peer since process start, including rejected handshakes. `channel` is
-        /// `append` (log entries, forwarded requests), `control` (votes, heartbeats, leadership transfer) or `snapshot`
+        /// `append` (log entries, forwarded requests), `control` (votes, heartbeats, leadership transfer, repeated renewals) or `snapshot`
         "raft_peer_dial_failures" => gauges(["channel"], channels.map(|(name, it)| ([name], it.dial_failures()))),
         /// Number of rejected peer handshakes since process start. `by` is the side that rejected: `here` (this node) or `there`
         /// (the peer). `reason` is `wrong-node` (another node is at the address), `wrong-cluster` (cluster IDs differ),

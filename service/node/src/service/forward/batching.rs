@@ -38,7 +38,7 @@ const GATHER_YIELDS_MAX: usize = 16;
 /// How long a leader without forwarding is not asked again. It may be upgraded and lead again in the same term.
 const UNSUPPORTED_PAUSE: Duration = Duration::from_secs(1);
 /// Renewals without a response are repeated on the control connection after this time.
-const RENEWAL_REPEAT_DELAY: Duration = Duration::from_millis(500);
+const RENEWAL_REPEAT_DELAY: Duration = Duration::from_millis(250);
 
 /// A kind of work with a queue of its own.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
