@@ -16,7 +16,7 @@ use tokio::process::{Child, ChildStdout, Command};
 use tokio::sync::{Mutex, OnceCell};
 
 use super::lock_run::LockRunDriver;
-use super::{pid_of, run, tool, typescript};
+use super::{java, pid_of, run, tool, typescript};
 
 /// Longer than any wait of a scenario plus a client's deadline.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(120);
@@ -45,10 +45,11 @@ impl Connection<'_> {
     }
 }
 
-pub(super) const CLIENTS: [&str; 5] = ["rust", "python", "python-async", "go", "typescript"];
+pub(super) const CLIENTS: [&str; 6] = ["rust", "python", "python-async", "go", "typescript", "java"];
 pub(super) const LOCK_RUN: &str = "lock-run";
 /// The clients, and `holdfast lock run`.
-pub(super) const HOLDERS: [&str; 6] = ["rust", "python", "python-async", "go", "typescript", LOCK_RUN];
+pub(super) const HOLDERS: [&str; 7] =
+    ["rust", "python", "python-async", "go", "typescript", "java", LOCK_RUN];
 
 /// Returns those of some holders that `HOLDFAST_CLIENTS` lists, with commas between them. Without it, returns all.
 pub(super) fn selected(holders: &[&'static str]) -> Result<Vec<&'static str>> {
@@ -98,6 +99,7 @@ async fn program(name: &str) -> Result<Command> {
         "rust" => return Ok(tool(Binary::built("holdfast-driver")?.path())),
         "go" => return Ok(tool(go_driver().await?)),
         "typescript" => return Ok(typescript(&["node", "tests/driver.js"])),
+        "java" => return Ok(java(&["java", "@driver.args"])),
         "python" => "clients/python/tests/driver.py",
         _ => "clients/python/tests/async_driver.py",
     };

@@ -1,4 +1,4 @@
-//! The Rust, Python, Go and TypeScript clients against real nodes.
+//! The Rust, Python, Go, TypeScript and Java clients against real nodes.
 //!
 //! [`contract`] has a scenario for each clause of the client contract. [`scenarios`] runs all clients at once through each fault, and
 //! [`under_faults`] does so with hundreds of locks. [`behind_nginx`] and [`lost_quorum`] have long waits with the usual settings, and
@@ -57,6 +57,13 @@ fn pid_of(child: &Child) -> Result<Pid> {
 /// Builds a command that runs in a built copy of the TypeScript client.
 fn typescript(words: &[&str]) -> Command {
     let mut command = tool(in_checkout(".ci/tools/get-typescript-client"));
+    command.args(words);
+    command
+}
+
+/// Builds a command that runs in a built copy of the Java client.
+fn java(words: &[&str]) -> Command {
+    let mut command = without_settings(in_checkout(".ci/tools/get-java-client"));
     command.args(words);
     command
 }

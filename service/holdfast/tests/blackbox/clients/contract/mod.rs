@@ -41,7 +41,7 @@ const CLAIMS: &str = "PUT /claims/";
 /// Selects both kinds of keepalives.
 const KEEPALIVES: &str = "POST /keepalive";
 /// The clients that have blocks, and something to close.
-const WITH_BLOCKS: [&str; 4] = ["python", "python-async", "go", "typescript"];
+const WITH_BLOCKS: [&str; 5] = ["python", "python-async", "go", "typescript", "java"];
 
 /// Runs a scenario for all clients at once.
 async fn for_each_client(scenario: impl AsyncFn(&ContractCase) -> Result<()>) -> Result<()> {

@@ -1,0 +1,2 @@
+/** A lock provider for ShedLock. It needs {@code shedlock-core} on the class path. */
+package dev.holdfast.shedlock;

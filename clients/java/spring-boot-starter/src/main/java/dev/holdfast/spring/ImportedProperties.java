@@ -1,0 +1,82 @@
+package dev.holdfast.spring;
+
+import dev.holdfast.Config;
+import dev.holdfast.Item;
+import java.io.IOException;
+import java.util.Collections;
+import java.util.HashMap;
+import java.util.LinkedHashMap;
+import java.util.Map;
+import java.util.Set;
+import java.util.stream.Collectors;
+import java.util.stream.IntStream;
+import org.springframework.boot.context.properties.source.ConfigurationPropertyName;
+import org.springframework.boot.origin.Origin;
+import org.springframework.boot.origin.OriginLookup;
+import org.springframework.core.env.MapPropertySource;
+
+/** A config as Spring's properties. Each knows its key, for Spring's error messages. */
+final class ImportedProperties extends MapPropertySource implements OriginLookup<String> {
+    private final Config config;
+    private final Map<String, Item> items;
+
+    private record KeyOrigin(Item item) implements Origin {
+        @Override
+        public String toString() {
+            return "the Holdfast key " + item;
+        }
+    }
+
+    private ImportedProperties(String name, Config config, Map<String, Object> values, Map<String, Item> items) {
+        super(name, values);
+        this.config = config;
+        this.items = items;
+    }
+
+    /**
+     * Holdfast merges layers by their keys. Spring also takes {@code a.b} and {@code a/b}, or {@code max-size} and
+     * {@code maxSize}, for the same property, and replaces a list whole. So a later layer wins by those rules too.
+     */
+    static ImportedProperties of(String name, Config config) throws IOException {
+        Map<String, Object> values = new LinkedHashMap<>();
+        Map<String, Item> items = new HashMap<>();
+        for (String prefix : config.prefixes()) {
+            Map<String, Object> layer = new LinkedHashMap<>();
+            for (Map.Entry<String, Item> entry : config.items().entrySet()) {
+                Item item = entry.getValue();
+                if (item.key().equals(prefix + entry.getKey())) {
+                    Map<String, Object> properties = YamlLeaf.properties(entry.getKey(), item);
+                    layer.putAll(properties);
+                    properties.keySet().forEach(property -> items.put(property, item));
+                }
+            }
+            Set<ConfigurationPropertyName> replaced =
+                    layer.keySet().stream().map(ImportedProperties::replacedBy).collect(Collectors.toSet());
+            values.keySet().removeIf(earlier -> isIn(replaced, ChangedNames.parse(earlier)));
+            values.putAll(layer);
+        }
+        return new ImportedProperties(name, config, Collections.unmodifiableMap(values), items);
+    }
+
+    /** Returns the outermost list that a property begins, or else its own name. Other numbers may be the keys of a map. */
+    private static ConfigurationPropertyName replacedBy(String property) {
+        int list = property.indexOf("[0]");
+        return ChangedNames.parse(list < 0 ? property : property.substring(0, list));
+    }
+
+    /** Returns whether a property, or a list that it is in, is among some names. */
+    private static boolean isIn(Set<ConfigurationPropertyName> names, ConfigurationPropertyName name) {
+        return names.contains(name)
+                || IntStream.range(0, name.getNumberOfElements())
+                        .anyMatch(at -> name.isNumericIndex(at) && names.contains(name.chop(at)));
+    }
+
+    Config config() {
+        return config;
+    }
+
+    @Override
+    public Origin getOrigin(String property) {
+        return containsProperty(property) ? new KeyOrigin(items.get(property)) : null;
+    }
+}

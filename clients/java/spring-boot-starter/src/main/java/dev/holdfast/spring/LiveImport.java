@@ -1,0 +1,89 @@
+package dev.holdfast.spring;
+
+import dev.holdfast.Config;
+import dev.holdfast.Holdfast;
+import dev.holdfast.HoldfastException;
+import dev.holdfast.LiveConfig;
+import dev.holdfast.LiveOptions;
+import java.io.IOException;
+import java.net.URLEncoder;
+import java.nio.charset.StandardCharsets;
+import java.nio.file.Path;
+
+/** The live config behind one import. It has a client of its own, because it exists before all beans and outlives a failed start. */
+final class LiveImport {
+    private final ImportResource resource;
+    private final Holdfast holdfast;
+    private final LiveConfig live;
+    private volatile ImportedProperties source;
+
+    LiveImport(ImportResource resource) {
+        this.resource = resource;
+        holdfast = resource.settings().connect();
+        try {
+            live = holdfast.liveConfig(resource.prefixes(), options());
+        } catch (HoldfastException | IllegalArgumentException | InterruptedException e) {
+            holdfast.close();
+            if (e instanceof InterruptedException) {
+                Thread.currentThread().interrupt();
+            }
+            throw new HoldfastStartException("import " + resource + " from the namespace " + holdfast.namespace(), e);
+        }
+    }
+
+    private LiveOptions options() {
+        HoldfastProperties.ImportedConfig settings = resource.settings().config();
+        Imports imports = resource.imports();
+        LiveOptions options = LiveOptions.defaults()
+                .onChange(this::apply)
+                .labels(settings.labels())
+                .confirmLater();
+        if (imports != null) {
+            options = options.health(imports::checkReadiness);
+        }
+        if (imports == null || !settings.refresh()) {
+            options = options.once();
+        }
+        if (settings.released()) {
+            options = options.released();
+        }
+        if (resource.allowsEmpty()) {
+            options = options.allowEmpty();
+        }
+        if (settings.cache() != null) {
+            String name = URLEncoder.encode(
+                    holdfast.namespace() + ":" + String.join(";", resource.prefixes()), StandardCharsets.UTF_8);
+            options = options.cacheFile(Path.of(settings.cache(), name + ".json"));
+        }
+        return options;
+    }
+
+    private void apply(Config config) throws IOException {
+        ImportedProperties next = ImportedProperties.of(resource.toString(), config);
+        if (live != null) {
+            resource.imports().refresh(source, next);
+        }
+        source = next;
+    }
+
+    ImportedProperties source() {
+        return source;
+    }
+
+    LiveConfig live() {
+        return live;
+    }
+
+    Holdfast holdfast() {
+        return holdfast;
+    }
+
+    void close() {
+        holdfast.close();
+    }
+
+    @Override
+    public String toString() {
+        return resource.toString();
+    }
+}

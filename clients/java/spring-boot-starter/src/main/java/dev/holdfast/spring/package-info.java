@@ -1,0 +1,2 @@
+/** Scheduler locks, a lock registry, leadership and config for Spring Boot. */
+package dev.holdfast.spring;

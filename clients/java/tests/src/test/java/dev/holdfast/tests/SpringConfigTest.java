@@ -1,0 +1,287 @@
+package dev.holdfast.tests;
+
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertNull;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import dev.holdfast.Holdfast;
+import dev.holdfast.Txn;
+import dev.holdfast.junit.HoldfastExtension;
+import dev.holdfast.junit.HoldfastServer;
+import dev.holdfast.spring.ConfigChangedEvent;
+import jakarta.validation.constraints.Max;
+import java.io.IOException;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.time.Duration;
+import java.util.Arrays;
+import java.util.List;
+import java.util.Map;
+import java.util.TreeMap;
+import java.util.concurrent.ConcurrentHashMap;
+import java.util.stream.Stream;
+import org.junit.jupiter.api.Tag;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.extension.ExtendWith;
+import org.junit.jupiter.api.io.TempDir;
+import org.springframework.boot.availability.AvailabilityChangeEvent;
+import org.springframework.boot.availability.ReadinessState;
+import org.springframework.boot.context.properties.ConfigurationProperties;
+import org.springframework.boot.context.properties.EnableConfigurationProperties;
+import org.springframework.boot.context.properties.bind.Bindable;
+import org.springframework.boot.context.properties.bind.Binder;
+import org.springframework.context.ApplicationContext;
+import org.springframework.context.ConfigurableApplicationContext;
+import org.springframework.context.event.EventListener;
+import org.springframework.core.env.Environment;
+import org.springframework.validation.annotation.Validated;
+
+/** Imports, their refresh and their releases. These tests also run without Spring Cloud. */
+@Tag("spring")
+@ExtendWith(HoldfastExtension.class)
+class SpringConfigTest {
+    private final HoldfastServer server;
+    private final Holdfast holdfast;
+    private final Cli cli;
+
+    SpringConfigTest(HoldfastServer server) {
+        this.server = server;
+        holdfast = server.client();
+        cli = new Cli(server);
+    }
+
+    @Validated
+    @ConfigurationProperties("shop")
+    public static class Shop {
+        @Max(65_535)
+        private volatile int port = 1;
+
+        private volatile String homePage = "default";
+        private final Map<String, String> routes = new ConcurrentHashMap<>();
+
+        @EnableConfigurationProperties({Shop.class, Limits.class})
+        static class Enabled {
+            @EventListener
+            void changed(ConfigChangedEvent event) {
+                if (((ApplicationContext) event.getSource()).getBean(Shop.class).getPort() == 666) {
+                    throw new IllegalArgumentException("the listener dislikes this port");
+                }
+            }
+        }
+
+        public int getPort() {
+            return port;
+        }
+
+        public void setPort(int port) {
+            this.port = port;
+        }
+
+        public String getHomePage() {
+            return homePage;
+        }
+
+        public void setHomePage(String homePage) {
+            this.homePage = homePage;
+        }
+
+        public Map<String, String> getRoutes() {
+            return routes;
+        }
+    }
+
+    @ConfigurationProperties("limits")
+    record Limits(Duration timeout) {}
+
+    private static ConfigurableApplicationContext start(String prefixes, String... more) {
+        String[] arguments = Stream.concat(
+                        Stream.of("--spring.config.import=holdfast:" + prefixes), Arrays.stream(more))
+                .toArray(String[]::new);
+        return Application.with(Shop.Enabled.class).run(arguments);
+    }
+
+    private String status(String prefix) throws IOException {
+        return cli.get("~/rollout?prefix=" + prefix).toString();
+    }
+
+    private void release(String prefix, String... flags) throws IOException, InterruptedException {
+        cli.run("config", "release", "create", prefix);
+        cli.run(Stream.concat(Stream.of("config", "release", "rollout", prefix), Arrays.stream(flags))
+                .toArray(String[]::new));
+    }
+
+    @Test
+    void aLaterLayerBeatsAnEarlierOneHoldfastBeatsAProfileAndTheEnvironmentBeatsBoth(@TempDir Path directory)
+            throws Exception {
+        Files.writeString(
+                directory.resolve("application.yml"),
+                "spring.config.import: holdfast:base/;top/\nspring.profiles.active: dev\n");
+        Files.writeString(directory.resolve("application-dev.yml"), "a: dev\nb: dev\nc: dev\nd: dev\n");
+        Files.writeString(
+                directory.resolve("base.yml"),
+                "b: base\nc: base\nd: base\nx: {y: base, max-size: 1, hosts: [1, 2, 3], codes: {404: a}}\n");
+        Files.writeString(
+                directory.resolve("top.properties"),
+                "c=top\nd=top\nx.y=top\nx.maxSize=2\nx.hosts[0]=9\nx.codes[500]=b\n");
+        cli.run("config", "import", directory.resolve("base.yml").toString(), "--prefix", "base/");
+        cli.run("config", "import", directory.resolve("top.properties").toString(), "--prefix", "top/");
+        try (Child child = new Child(
+                server, Map.of("D", "environment"), Printing.class, "-Dspring.config.location=" + directory + "/")) {
+            child.expect("[dev, base, top, environment, top, 2] [9] {404=a, 500=b}");
+        }
+    }
+
+    static final class Printing {
+        public static void main(String[] arguments) {
+            try (ConfigurableApplicationContext context = Application.with().run()) {
+                Environment environment = context.getEnvironment();
+                Binder binder = Binder.get(environment);
+                Child.emit(Stream.of("a", "b", "c", "d", "x.y", "x.max-size")
+                                .map(environment::getProperty)
+                                .toList() + " "
+                        + binder.bind("x.hosts", Bindable.listOf(String.class)).get() + " "
+                        + new TreeMap<>(binder.bind("x.codes", Bindable.mapOf(String.class, String.class))
+                                .get()));
+            }
+        }
+    }
+
+    @Test
+    void aDeletedKeyOrMapEntryGoesAwayAndAPlaceholderFollows() throws Exception {
+        Map.of(
+                        "shop/port",
+                        "80",
+                        "shop/home-page",
+                        "https://${host}/",
+                        "host",
+                        "a",
+                        "shop/routes/x",
+                        "1",
+                        "shop/routes/y",
+                        "2")
+                .forEach((name, value) -> holdfast.put("keys/" + name, value));
+        try (ConfigurableApplicationContext context = start("keys/")) {
+            Shop shop = context.getBean(Shop.class);
+            holdfast.put("keys/host", "b");
+            Eventually.await("the placeholder", () -> "https://b/".equals(shop.getHomePage()));
+            holdfast.txn(Txn.when().then(Txn.Op.delete("keys/shop/home-page"), Txn.Op.delete("keys/shop/routes/x")));
+            Eventually.await(
+                    "the deletions",
+                    () -> "default".equals(shop.getHomePage())
+                            && Map.of("y", "2").equals(shop.getRoutes()));
+            assertEquals(80, shop.getPort());
+
+            holdfast.put("keys/logging/level/org.example", "trace");
+            Eventually.await(
+                    "the level",
+                    () -> org.apache.commons.logging.LogFactory.getLog("org.example.A")
+                            .isTraceEnabled());
+        }
+    }
+
+    @Test
+    void aBadReleaseIsRejectedAndTheApplicationKeepsItsConfig() throws Exception {
+        holdfast.put("bad/shop/port", "80");
+        release("bad/");
+        try (ConfigurableApplicationContext context = start("bad/", "--holdfast.config.released=true")) {
+            List<List<String>> mistakes = List.of(
+                    List.of("shop/port", "eighty", "shop.port"),
+                    List.of("shop/port", "70000", "shop.port must be"),
+                    List.of("shop/port", "666", "dislikes"),
+                    List.of("limits/timeout", "soon", "limits.timeout"),
+                    List.of("logging/level/root", "loud", "logging.level.root"));
+            for (List<String> mistake : mistakes) {
+                holdfast.put("bad/" + mistake.get(0), mistake.get(1));
+                holdfast.put("bad/shop/routes/new", "1");
+                IOException failed = assertThrows(IOException.class, () -> release("bad/", "--wait"));
+                assertTrue(
+                        (failed.getMessage() + status("bad/")).contains(mistake.get(2)),
+                        failed.getMessage() + status("bad/"));
+                assertEquals(80, context.getBean(Shop.class).getPort());
+                assertEquals(Map.of(), context.getBean(Shop.class).getRoutes());
+                assertNull(context.getEnvironment().getProperty("shop.routes.new"));
+                holdfast.delete("bad/" + mistake.get(0));
+            }
+        }
+    }
+
+    @Test
+    void aWithdrawalRemovesWhatItsReleaseHasAdded() throws Exception {
+        holdfast.put("withdrawn/shop/port", "80");
+        release("withdrawn/");
+        try (ConfigurableApplicationContext context = start("withdrawn/", "--holdfast.config.released=true")) {
+            Shop shop = context.getBean(Shop.class);
+            holdfast.put("withdrawn/shop/routes/new", "1");
+            release("withdrawn/", "--pause=1h");
+            Eventually.await("the release", () -> shop.getRoutes().containsKey("new"));
+            cli.run("config", "release", "abort", "withdrawn/");
+            Eventually.await("the withdrawal", () -> shop.getRoutes().isEmpty());
+        }
+    }
+
+    @Test
+    void aFailedStartWithdrawsItsReleaseAndAnOrderlyEndDoesNot() throws Exception {
+        holdfast.put("start/shop/port", "80");
+        release("start/");
+        holdfast.put("start/shop/port", "81");
+        release("start/", "--step=canary=true", "--pause=1h");
+        String[] canary = {"--holdfast.config.released=true", "--holdfast.config.labels.canary=true"};
+        try (ConfigurableApplicationContext context = start("start/", canary)) {
+            assertEquals(81, context.getBean(Shop.class).getPort());
+        }
+        cli.run("config", "release", "promote", "start/");
+
+        holdfast.put("start/shop/port", "eighty");
+        release("start/", "--step=canary=true", "--pause=1h");
+        assertThrows(RuntimeException.class, () -> start("start/", canary));
+        Eventually.await(
+                "the withdrawal",
+                () -> cli.run("config", "release", "history", "start/").contains("withdr"));
+        try (ConfigurableApplicationContext context = start("start/", canary)) {
+            assertEquals(81, context.getBean(Shop.class).getPort());
+        }
+    }
+
+    @Test
+    void anApplicationThatIsNotReadyDoesNotPassARelease() throws Exception {
+        holdfast.put("ready/shop/port", "80");
+        release("ready/");
+        try (ConfigurableApplicationContext context = start("ready/", "--holdfast.config.released=true")) {
+            AvailabilityChangeEvent.publish(context, ReadinessState.REFUSING_TRAFFIC);
+            holdfast.put("ready/shop/port", "81");
+            release("ready/", "--pause=1s");
+            Eventually.await("three failed checks", () -> status("ready/").matches(".*not healthy yet \\([3-9]x\\).*"));
+            assertEquals("v1", cli.get("~/rollout?prefix=ready/").get("current").asText());
+            AvailabilityChangeEvent.publish(context, ReadinessState.ACCEPTING_TRAFFIC);
+            cli.run("config", "release", "status", "ready/", "--wait");
+        }
+    }
+
+    @Test
+    void twoHundredRefreshesLeaveNoThreadAndNoSocket() throws Exception {
+        holdfast.put("many/shop/port", "0");
+        try (Child child = new Child(server, Map.of(), Refreshing.class)) {
+            child.expect("nothing is left");
+        }
+    }
+
+    static final class Refreshing {
+        public static void main(String[] arguments) throws Exception {
+            ConfigurableApplicationContext context = start("many/");
+            int threads = ResourcesTest.threads();
+            long sockets = ResourcesTest.sockets();
+            for (int port = 1; port <= 200; port++) {
+                int expected = port;
+                context.getBean(Holdfast.class).put("many/shop/port", Integer.toString(port));
+                Eventually.await(
+                        "the refresh", () -> context.getBean(Shop.class).getPort() == expected);
+            }
+            // The reports have a thread and a connection, which may not have existed before.
+            Eventually.await(
+                    "idle threads to end",
+                    () -> ResourcesTest.threads() <= threads + 1 && ResourcesTest.sockets() <= sockets + 1);
+            Child.emit("nothing is left");
+        }
+    }
+}

@@ -1,0 +1,113 @@
+package dev.holdfast.tests;
+
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import dev.holdfast.Holdfast;
+import dev.holdfast.junit.HoldfastExtension;
+import dev.holdfast.junit.HoldfastServer;
+import java.nio.file.Path;
+import java.util.Map;
+import org.junit.jupiter.api.Tag;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.extension.ExtendWith;
+import org.junit.jupiter.api.io.TempDir;
+import org.springframework.context.ApplicationContext;
+import org.springframework.context.ConfigurableApplicationContext;
+
+/** A start with wrong settings, and during an outage. */
+@Tag("spring")
+@ExtendWith(HoldfastExtension.class)
+class SpringStartTest {
+    private final HoldfastServer server;
+
+    SpringStartTest(HoldfastServer server) {
+        this.server = server;
+    }
+
+    private static void expectFailure(String cause, String... arguments) {
+        String messages = Application.failure(Application.with(), arguments);
+        assertTrue(messages.contains(cause), messages);
+    }
+
+    @Test
+    void aWrongSettingStopsTheStart() {
+        expectFailure("holdfast.endpiont", "--holdfast.endpiont=a:1");
+        expectFailure(
+                "holdfast.config.relased", "--holdfast.config.relased=true", "--spring.config.import=holdfast:a/");
+        expectFailure("HOLDFAST_ENDPOINT", "--holdfast.endpoint=");
+        expectFailure("missing.token", "--holdfast.token-file=missing.token");
+        expectFailure("namespace-not-found", "--holdfast.namespace=absent");
+        expectFailure("a TTL must be", "--holdfast.lock-ttl=15");
+        expectFailure("invalid-name", "--holdfast.leader-role=" + "x".repeat(300));
+    }
+
+    @Test
+    void anEmptyPrefixStopsTheStartUnlessItIsOptional() throws Exception {
+        server.client().put("filled/key", "value");
+        expectFailure("no key starts with \"empty/\"", "--spring.config.import=holdfast:filled/;empty/");
+        expectFailure(
+                "no release of \"filled/\"",
+                "--spring.config.import=holdfast:filled",
+                "--holdfast.config.released=true");
+        expectFailure(
+                "namespace-not-found",
+                "--spring.config.import=optional:holdfast:empty/",
+                "--holdfast.namespace=absent");
+        try (ConfigurableApplicationContext context =
+                Application.with().run("--spring.config.import=optional:holdfast:later/")) {
+            server.client().put("later/key", "value");
+            Eventually.await(
+                    "the first key",
+                    () -> "value".equals(context.getEnvironment().getProperty("key")));
+        }
+    }
+
+    @Test
+    void theCacheHasOnlyAConfigWithWhichTheApplicationHasStarted(@TempDir Path cache) throws Exception {
+        try (Relay relay = new Relay(server)) {
+            String[] arguments = {
+                "--spring.config.import=holdfast:cached/",
+                "--holdfast.config.cache=" + cache,
+                "--holdfast.endpoint=" + relay.endpoint()
+            };
+            server.client().put("cached/shop/port", "80");
+            Application.with(SpringConfigTest.Shop.Enabled.class).run(arguments).close();
+            server.client().put("cached/shop/port", "eighty");
+            String messages = Application.failure(Application.with(SpringConfigTest.Shop.Enabled.class), arguments);
+            assertTrue(messages.contains("shop.port"), messages);
+
+            relay.cut();
+            try (ConfigurableApplicationContext context =
+                    Application.with(SpringConfigTest.Shop.Enabled.class).run(arguments)) {
+                assertEquals(80, context.getBean(SpringConfigTest.Shop.class).getPort());
+                Eventually.await("an unknown health", () -> health(context).matches("UNKNOWN .*fromCache=true.*"));
+                server.client().put("cached/shop/port", "81");
+                relay.heal();
+                Eventually.await("a good health", () -> health(context).matches("UP .*lastContact.*fromCache=false.*"));
+                assertEquals(81, context.getBean(SpringConfigTest.Shop.class).getPort());
+            }
+        }
+    }
+
+    /** The types differ between the versions of Spring Boot. */
+    private static String health(ApplicationContext context) throws ReflectiveOperationException {
+        Object indicator = context.getBean("holdfastHealthIndicator");
+        return indicator
+                .getClass()
+                .getInterfaces()[0]
+                .getMethod("health")
+                .invoke(indicator)
+                .toString();
+    }
+
+    @Test
+    void aDisabledStarterNeedsNoCluster() {
+        String[] arguments = {
+            "--holdfast.enabled=false", "--holdfast.endpoint=", "--spring.config.import=holdfast:absent/"
+        };
+        try (ConfigurableApplicationContext context = Application.with().run(arguments)) {
+            assertEquals(Map.of(), context.getBeansOfType(Holdfast.class));
+        }
+    }
+}

@@ -1,0 +1,123 @@
+package dev.holdfast.tests;
+
+import static org.junit.jupiter.api.Assertions.assertEquals;
+
+import dev.holdfast.junit.HoldfastExtension;
+import dev.holdfast.junit.HoldfastServer;
+import java.io.IOException;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.util.ArrayList;
+import java.util.Arrays;
+import java.util.List;
+import java.util.Map;
+import java.util.Objects;
+import java.util.Set;
+import java.util.TreeMap;
+import java.util.TreeSet;
+import java.util.UUID;
+import java.util.stream.Stream;
+import org.junit.jupiter.api.DynamicTest;
+import org.junit.jupiter.api.Tag;
+import org.junit.jupiter.api.TestFactory;
+import org.junit.jupiter.api.extension.ExtendWith;
+import org.junit.jupiter.api.io.TempDir;
+import org.springframework.boot.context.config.ConfigDataEnvironmentPostProcessor;
+import org.springframework.boot.env.YamlPropertySourceLoader;
+import org.springframework.core.env.EnumerablePropertySource;
+import org.springframework.core.env.MapPropertySource;
+import org.springframework.core.env.PropertySource;
+import org.springframework.core.env.StandardEnvironment;
+import org.springframework.core.io.FileSystemResource;
+
+/**
+ * Spring gets the same properties through Holdfast as from the file. {@code YAML_SAMPLES} can name a directory of further
+ * files.
+ */
+@Tag("spring")
+@ExtendWith(HoldfastExtension.class)
+class YamlTest {
+    private static final String TRICKY = """
+            app:
+              switches: {a: on, b: "on", c: No, d: y, e: TRUE, f: ~, g: null, h: "null", i: , j: ""}
+              numbers: {a: 0644, b: "0644", c: 1.10, d: 1e3, e: 0x1F, f: 1_000, g: 12:30, h: .5, i: -.inf, j: +1, k: 089, l: 1.2.3}
+              big: 123456789012345678901234567890
+              date: 2027-01-05 10:00:00
+              empty: {list: [], map: {}}
+              codes: {404: absent, "500": broken, on: key, 1.5: fraction}
+              paths:
+                "[/api/**]": open
+                /plain/path: a
+                a/b: joined
+                "100%": full
+                a: {c: beside}
+              dotted.name: {inner: 1}
+              routes:
+                - id: first
+                  on: [no, "no", 010, "010", 1.0, null, {}, [], [[1]]]
+                  "200": &text |
+                    two
+                    lines: "quoted" \\ ü 😀
+                - *text
+              json: '{"a": [1]}'
+              list.json: "[1, 2]"
+              placeholder: ${HOME:none}
+              binary: !!binary AP8=
+              merged: {<<: {a: 1, b: 2}, b: 3}
+            ---
+            app.later: document
+            """;
+
+    @TestFactory
+    Stream<DynamicTest> springSeesTheSameProperties(HoldfastServer server, @TempDir Path directory) throws IOException {
+        List<Path> files = new ArrayList<>(List.of(Files.writeString(directory.resolve("tricky.yml"), TRICKY)));
+        if (System.getenv("YAML_SAMPLES") != null) {
+            try (Stream<Path> samples = Files.list(Path.of(System.getenv("YAML_SAMPLES")))) {
+                samples.sorted().forEach(files::add);
+            }
+        }
+        return files.stream()
+                .map(file -> DynamicTest.dynamicTest(file.getFileName().toString(), () -> compare(server, file)));
+    }
+
+    private static void compare(HoldfastServer server, Path file) throws Exception {
+        Map<String, String> expected = new TreeMap<>();
+        for (PropertySource<?> document : new YamlPropertySourceLoader().load("file", new FileSystemResource(file))) {
+            // An import leaves out the documents of profiles, unless it is asked for one.
+            if (properties(document).keySet().stream()
+                    .noneMatch(name -> name.matches("spring\\.(profiles|config\\.activate\\..*)(\\[\\d+])?"))) {
+                expected.putAll(properties(document));
+            }
+        }
+        String prefix = UUID.randomUUID() + "/";
+        new Cli(server).run("config", "import", file.toString(), "--prefix", prefix);
+
+        StandardEnvironment environment = new StandardEnvironment();
+        environment
+                .getPropertySources()
+                .addFirst(new MapPropertySource("test", Map.of("spring.config.import", "optional:holdfast:" + prefix)));
+        ConfigDataEnvironmentPostProcessor.applyTo(environment);
+        Map<String, String> actual = properties(environment.getPropertySources().get("holdfast:" + prefix));
+        Set<String> names = new TreeSet<>(expected.keySet());
+        names.addAll(actual.keySet());
+        assertEquals(
+                List.of(),
+                names.stream()
+                        .filter(name -> !Objects.equals(expected.get(name), actual.get(name)))
+                        .map(name -> name + ": " + actual.get(name) + " instead of " + expected.get(name))
+                        .toList());
+    }
+
+    private static Map<String, String> properties(PropertySource<?> source) {
+        Map<String, String> properties = new TreeMap<>();
+        for (String name : ((EnumerablePropertySource<?>) source).getPropertyNames()) {
+            Object value = source.getProperty(name);
+            properties.put(
+                    name,
+                    value instanceof byte[] bytes
+                            ? Arrays.toString(bytes)
+                            : value == null ? "null" : value.getClass().getSimpleName() + " " + value);
+        }
+        return properties;
+    }
+}
