@@ -4,11 +4,13 @@
 //! [`under_faults`] does so with hundreds of locks. [`behind_nginx`] and [`lost_quorum`] have long waits with the usual settings, and
 //! [`switchover`] moves them to another region. [`rollouts`] gives releases to ordinary programs.
 //! [`packages`] installs the clients as a user does, and runs the examples of the manual and the clients' own tests.
+//! [`mod@java`] does that for Java and Spring Boot.
 
 mod behind_nginx;
 mod contenders;
 mod contract;
 mod driver;
+mod java;
 mod journal;
 mod lock_run;
 mod lossy_proxy;

@@ -136,7 +136,7 @@ final class Call {
         if (inFlight.size() == IN_FLIGHT_MAX || inFlight.stream().anyMatch(Attempt::isArriving)) {
             return;
         }
-        inFlight.forEach(overdue -> overdue.route().dropIdle());
+        inFlight.forEach(overdue -> transport.failed(overdue.route()));
         long timeout = transport.attemptTimeout() + request.restOfWait() + (request.isStream ? STREAM_START : 0);
         Attempt attempt = new Attempt(transport, request, route, attempts == 0, now + timeout);
         attempts++;

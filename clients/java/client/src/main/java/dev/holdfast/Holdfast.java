@@ -238,7 +238,7 @@ public final class Holdfast implements AutoCloseable {
         return Optional.ofNullable(transport.lastContact());
     }
 
-    /** Returns false if an attempt has failed since a node last responded. It sends no request. */
+    /** Returns false if an attempt has failed or been overdue since a node last responded. It sends no request. */
     public boolean isReachable() {
         return transport.isReachable();
     }

@@ -121,8 +121,9 @@ public final class LiveConfig implements AutoCloseable {
                 try {
                     follower.follow();
                 } catch (HoldfastException e) {
-                    // One warning is enough for the same error in quick succession.
-                    boolean isRepeated = e.code().equals(lastCode) && Clock.now() - startedAt < Reporter.PERIOD;
+                    // One warning is enough for as long as each call fails in the same way.
+                    boolean isRepeated = e.code().equals(lastCode)
+                            && Clock.now() - startedAt < transport.timeout() + Reporter.PERIOD;
                     if (current != null && !isRepeated && !isClosed.get()) {
                         Threads.warn("keeping " + current + ", because it cannot be followed: " + e.getMessage());
                     }

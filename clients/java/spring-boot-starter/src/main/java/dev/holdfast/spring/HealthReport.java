@@ -2,31 +2,26 @@ package dev.holdfast.spring;
 
 import dev.holdfast.Config;
 import dev.holdfast.Holdfast;
-import java.time.Instant;
-import java.util.Comparator;
 import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
-import java.util.stream.Stream;
 
 /** The health of the connection and the config. It sends no request. */
 record HealthReport(Holdfast holdfast, List<LiveImport> imports) {
     /** An outage is not "down", because restarting the application would not help. */
     boolean isUp() {
-        return latest().isReachable();
+        return witness().lastContact().isPresent() && witness().isReachable();
     }
 
-    /** Returns the client with the most recent contact. A watch has one every second. */
-    private Holdfast latest() {
-        return Stream.concat(Stream.of(holdfast), imports.stream().map(LiveImport::holdfast))
-                .max(Comparator.comparing(client -> client.lastContact().orElse(Instant.MIN)))
-                .orElseThrow();
+    /** The client of an import is in steady contact, whereas the application's own may be idle. */
+    private Holdfast witness() {
+        return imports.isEmpty() ? holdfast : imports.get(0).holdfast();
     }
 
     Map<String, Object> details() {
         Map<String, Object> details = new LinkedHashMap<>();
         details.put("namespace", holdfast.namespace());
-        latest().lastContact().ifPresent(time -> details.put("lastContact", time.toString()));
+        witness().lastContact().ifPresent(time -> details.put("lastContact", time.toString()));
         for (LiveImport imported : imports) {
             Config config = imported.live().current();
             Map<String, Object> state = new LinkedHashMap<>();

@@ -45,7 +45,7 @@ final class ImportedProperties extends MapPropertySource implements OriginLookup
             for (Map.Entry<String, Item> entry : config.items().entrySet()) {
                 Item item = entry.getValue();
                 if (item.key().equals(prefix + entry.getKey())) {
-                    Map<String, Object> properties = YamlLeaf.properties(entry.getKey(), item);
+                    Map<String, Object> properties = propertiesOf(entry.getKey(), item);
                     layer.putAll(properties);
                     properties.keySet().forEach(property -> items.put(property, item));
                 }
@@ -56,6 +56,15 @@ final class ImportedProperties extends MapPropertySource implements OriginLookup
             values.putAll(layer);
         }
         return new ImportedProperties(name, config, Collections.unmodifiableMap(values), items);
+    }
+
+    private static Map<String, Object> propertiesOf(String name, Item item) throws IOException {
+        try {
+            return YamlLeaf.properties(name, item);
+        } catch (RuntimeException e) {
+            throw new IllegalArgumentException(
+                    "Spring Boot cannot read the key " + item.key() + ": " + e.getMessage(), e);
+        }
     }
 
     /** Returns the outermost list that a property begins, or else its own name. Other numbers may be the keys of a map. */

@@ -35,6 +35,9 @@ final class YamlLeaf {
             Pattern.compile("[+-]?(?=\\.?\\d)([\\d_:eE+-]*\\.?[\\d_:eE+-]*|0[xXoObB][\\p{XDigit}_xXoO]*)(?<![: ])");
     private static final Pattern DATE = Pattern.compile("[+-]?(?=\\.?\\d)(?=.{4}-)(?!.*: )[\\d:.TtZz+ -]*(?<![: ])");
 
+    /** JSON without white space between its tokens. */
+    private static final Pattern COMPACT = Pattern.compile("(?:[^\"\\s]++|\"(?:[^\"\\\\]++|\\\\.)*+\")*+");
+
     private final Item item;
     private final StringBuilder yaml = new StringBuilder();
     /** Whether the item's ambiguous strings were unquoted, unless {@link #mask} says otherwise. */
@@ -124,7 +127,7 @@ final class YamlLeaf {
     /** A JSON object or string stays text, and so does a file, which has line breaks or blanks that an import would not store. */
     private boolean isTypedJson(String text) {
         if (!item.contentType().matches("application/json(; (scalar|names)=.*)?")
-                || item.key().endsWith(".json") && text.contains("\n")) {
+                || item.key().endsWith(".json") && !COMPACT.matcher(text).matches()) {
             return false;
         }
         try (JsonParser parser = JSON.createParser(text)) {

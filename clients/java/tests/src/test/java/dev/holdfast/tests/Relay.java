@@ -100,11 +100,14 @@ final class Relay implements AutoCloseable {
             for (int length = from.getInputStream().read(buffer);
                     length > 0;
                     length = from.getInputStream().read(buffer)) {
+                String data = new String(buffer, 0, length, StandardCharsets.ISO_8859_1);
                 if (from == link.client) {
-                    count(new String(buffer, 0, length, StandardCharsets.ISO_8859_1));
+                    count(data);
+                    // The node of a test accepts no other name.
+                    data = data.replaceFirst("\r\nHost: [^\r]*", "\r\nHost: localhost");
                 }
                 if (!link.isFrozen) {
-                    to.getOutputStream().write(buffer, 0, length);
+                    to.getOutputStream().write(data.getBytes(StandardCharsets.ISO_8859_1));
                 }
             }
             return null;

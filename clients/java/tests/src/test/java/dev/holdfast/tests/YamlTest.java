@@ -54,7 +54,7 @@ class YamlTest {
               dotted.name: {inner: 1}
               routes:
                 - id: first
-                  on: [no, "no", 010, "010", 1.0, null, {}, [], [[1]]]
+                  flags: [no, "no", 010, "010", 1.0, null, {}, [], [[1]]]
                   "200": &text |
                     two
                     lines: "quoted" \\ ü 😀
@@ -83,10 +83,17 @@ class YamlTest {
     private static void compare(HoldfastServer server, Path file) throws Exception {
         Map<String, String> expected = new TreeMap<>();
         for (PropertySource<?> document : new YamlPropertySourceLoader().load("file", new FileSystemResource(file))) {
-            // An import leaves out the documents of profiles, unless it is asked for one.
-            if (properties(document).keySet().stream()
-                    .noneMatch(name -> name.matches("spring\\.(profiles|config\\.activate\\..*)(\\[\\d+])?"))) {
-                expected.putAll(properties(document));
+            Map<String, String> properties = properties(document);
+            // An import takes the documents that are active without a profile, and leaves their conditions out.
+            List<String> conditions = Stream.of("spring.profiles", "spring.config.activate.on-profile")
+                    .filter(properties::containsKey)
+                    .toList();
+            if (conditions.stream()
+                    .allMatch(name -> new StandardEnvironment()
+                            .matchesProfiles(
+                                    document.getProperty(name).toString().split(",")))) {
+                conditions.forEach(properties::remove);
+                expected.putAll(properties);
             }
         }
         String prefix = UUID.randomUUID() + "/";
