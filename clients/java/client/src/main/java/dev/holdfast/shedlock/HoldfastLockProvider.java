@@ -27,6 +27,9 @@ public final class HoldfastLockProvider implements ExtensibleLockProvider {
     private static final Duration TTL_MIN = Duration.ofSeconds(1);
     private static final Duration TTL_MAX = Duration.ofHours(1);
 
+    /** A {@code lockAtLeastFor} below this must not make every run late. */
+    private static final Duration USUAL_CALL_MAX = Duration.ofSeconds(1);
+
     private final Holdfast holdfast;
     private final Duration ttlMax;
 
@@ -55,12 +58,25 @@ public final class HoldfastLockProvider implements ExtensibleLockProvider {
                 .maxHold(atMost)
                 .minHold(configuration.getLockAtLeastFor())
                 .scoped();
+        long startedAt = System.nanoTime();
         try {
-            return holdfast.tryLock(configuration.getName(), options).map(JobLock::new);
+            Optional<LockHandle> handle = holdfast.tryLock(configuration.getName(), options);
+            handle.ifPresent(held -> rejectIfLate(
+                    held, Duration.ofNanos(System.nanoTime() - startedAt), configuration.getLockAtLeastFor()));
+            return handle.map(JobLock::new);
         } catch (InterruptedException e) {
             Thread.currentThread().interrupt();
             throw new IllegalStateException(
                     "interrupted while acquiring the lock \"" + configuration.getName() + "\"", e);
+        }
+    }
+
+    /** While a call is retried, another replica can run the job, and its minimum hold can end. This run would then be the second. */
+    private static void rejectIfLate(LockHandle handle, Duration took, Duration atLeast) {
+        if (!atLeast.isZero() && took.compareTo(atLeast) > 0 && took.compareTo(USUAL_CALL_MAX) > 0) {
+            new JobLock(handle).unlock();
+            throw new IllegalStateException("this run is skipped, because another replica may have done it: acquiring "
+                    + handle + " took " + took.toMillis() + " ms, which is longer than lockAtLeastFor");
         }
     }
 

@@ -67,6 +67,11 @@ final class ChangedNames {
         return names.keySet();
     }
 
+    /** Returns whether a text has a placeholder for one of them. */
+    boolean areUsedBy(String text) {
+        return PLACEHOLDER.matcher(text).results().anyMatch(match -> names.containsValue(parse(match.group(1))));
+    }
+
     /** Returns whether a property at or below this name has changed. */
     boolean touch(ConfigurationPropertyName parent) {
         return names.values().stream().anyMatch(name -> parent.equals(name) || parent.isAncestorOf(name));

@@ -2,6 +2,7 @@ package dev.holdfast.spring;
 
 import dev.holdfast.Holdfast;
 import java.time.Duration;
+import java.time.temporal.ChronoUnit;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
@@ -22,7 +23,7 @@ import org.springframework.boot.context.properties.bind.DefaultValue;
  * @param tlsServerName Name in the nodes' certificate.
  * @param clientName Name that is shown with this application's locks and config.
  * @param podDir Directory at which the cluster's volume is mounted.
- * @param timeout Time of a call with all its retries, excluding any wait for a lock.
+ * @param callTimeout Time of a call with all its retries, excluding any wait for a lock.
  * @param checkAtStart Whether to check the connection and the rights for all known locks at the start.
  * @param lockTtl TTL of the locks of the LockRegistry, and of a leadership.
  * @param leaderRole Role for which this application campaigns.
@@ -42,12 +43,29 @@ record HoldfastProperties(
         String tlsServerName,
         String clientName,
         String podDir,
-        @DefaultValue("30s") Duration timeout,
+        @DefaultValue("30s") Duration callTimeout,
         @DefaultValue("true") boolean checkAtStart,
         @DefaultValue("15s") Duration lockTtl,
         String leaderRole,
         @DefaultValue Scheduler scheduler,
         @DefaultValue ImportedConfig config) {
+    HoldfastProperties {
+        check("call-timeout", callTimeout, ChronoUnit.FOREVER.getDuration());
+        check("lock-ttl", lockTtl, Duration.ofHours(1));
+        check("scheduler.lock-at-most-for", scheduler.lockAtMostFor(), ChronoUnit.FOREVER.getDuration());
+        check("scheduler.max-ttl", scheduler.maxTtl(), Duration.ofHours(1));
+    }
+
+    /** Spring reads a number without a unit as milliseconds. */
+    private static void check(String name, Duration value, Duration max) {
+        if (value.compareTo(Duration.ofSeconds(1)) < 0) {
+            throw new IllegalArgumentException(
+                    "holdfast." + name + " is " + value.toMillis() + " ms, but must be at least 1s");
+        }
+        if (value.compareTo(max) > 0) {
+            throw new IllegalArgumentException("holdfast." + name + " must be at most " + max.toHours() + "h");
+        }
+    }
     /**
      * The settings of the locks of scheduled jobs.
      *
@@ -86,7 +104,10 @@ record HoldfastProperties(
         variables.put("HOLDFAST_CLIENT_NAME", clientName);
         variables.put("HOLDFAST_POD_DIR", podDir);
         try {
-            return Holdfast.builder().variables(variables::get).timeout(timeout).connect();
+            return Holdfast.builder()
+                    .variables(variables::get)
+                    .timeout(callTimeout)
+                    .connect();
         } catch (IllegalArgumentException e) {
             throw new HoldfastStartException("use its settings", e);
         }

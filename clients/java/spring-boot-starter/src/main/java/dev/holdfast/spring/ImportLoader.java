@@ -1,29 +1,35 @@
 package dev.holdfast.spring;
 
 import java.util.List;
+import java.util.Map;
 import org.springframework.boot.context.config.ConfigData;
 import org.springframework.boot.context.config.ConfigDataLoader;
 import org.springframework.boot.context.config.ConfigDataLoaderContext;
+import org.springframework.core.env.MapPropertySource;
 
-/** Loads an import as one property source, which overrides the files of all profiles. */
+/**
+ * Only marks the place of an import among the property sources, ahead of the files of all profiles. Those files may have the
+ * connection settings, and Spring Boot has not read them yet. {@link Imports} fills the place when it has.
+ *
+ * <p>So it also does no harm that Spring Cloud's {@code /actuator/refresh} calls this again.
+ */
 final class ImportLoader implements ConfigDataLoader<ImportResource> {
+    /** The mark, which has no properties. */
+    static final class Place extends MapPropertySource {
+        private final ImportResource resource;
+
+        Place(ImportResource resource) {
+            super("the import " + resource, Map.of());
+            this.resource = resource;
+        }
+
+        ImportResource resource() {
+            return resource;
+        }
+    }
+
     @Override
     public ConfigData load(ConfigDataLoaderContext context, ImportResource resource) {
-        Imports imports = resource.imports();
-        // Spring Cloud's /actuator/refresh loads all imports again, and keeps the sources that do not come back.
-        if (!resource.settings().enabled() || imports != null && imports.hasContext()) {
-            return ConfigData.EMPTY;
-        }
-        LiveImport opened = new LiveImport(resource);
-        if (imports == null) {
-            opened.close();
-        } else {
-            imports.add(opened);
-        }
-        return new ConfigData(
-                List.of(opened.source()),
-                ConfigData.Option.PROFILE_SPECIFIC,
-                ConfigData.Option.IGNORE_IMPORTS,
-                ConfigData.Option.IGNORE_PROFILES);
+        return new ConfigData(List.of(new Place(resource)), ConfigData.Option.PROFILE_SPECIFIC);
     }
 }

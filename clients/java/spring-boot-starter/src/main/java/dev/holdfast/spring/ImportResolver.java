@@ -6,11 +6,6 @@ import org.springframework.boot.context.config.ConfigDataLocation;
 import org.springframework.boot.context.config.ConfigDataLocationResolver;
 import org.springframework.boot.context.config.ConfigDataLocationResolverContext;
 import org.springframework.boot.context.config.Profiles;
-import org.springframework.boot.context.properties.bind.BindHandler;
-import org.springframework.boot.context.properties.bind.Bindable;
-import org.springframework.boot.context.properties.bind.Binder;
-import org.springframework.boot.context.properties.bind.handler.NoUnboundElementsBindHandler;
-import org.springframework.boot.context.properties.source.UnboundElementsSourceFilter;
 
 /** Resolves locations such as {@code holdfast:base/;shop/}. A comma would start another import. */
 final class ImportResolver implements ConfigDataLocationResolver<ImportResource> {
@@ -21,7 +16,7 @@ final class ImportResolver implements ConfigDataLocationResolver<ImportResource>
         return location.hasPrefix(SCHEME);
     }
 
-    /** The connection settings may be in the file of a profile, which is not known yet. */
+    /** An import that is resolved before the profiles are known would come after their files. */
     @Override
     public List<ImportResource> resolve(ConfigDataLocationResolverContext context, ConfigDataLocation location) {
         return List.of();
@@ -41,9 +36,6 @@ final class ImportResolver implements ConfigDataLocationResolver<ImportResource>
                     new IllegalArgumentException(
                             "expected prefixes of keys, as in holdfast:shop/ or holdfast:base/;shop/"));
         }
-        Binder binder = context.getBinder();
-        BindHandler strict = new NoUnboundElementsBindHandler(BindHandler.DEFAULT, new UnboundElementsSourceFilter());
-        HoldfastProperties settings = binder.bindOrCreate("holdfast", Bindable.of(HoldfastProperties.class), strict);
-        return List.of(new ImportResource(prefixes, location.isOptional(), settings, Imports.find(binder)));
+        return List.of(new ImportResource(prefixes, location.isOptional()));
     }
 }

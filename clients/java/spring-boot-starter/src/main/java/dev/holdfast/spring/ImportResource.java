@@ -7,14 +7,10 @@ import org.springframework.boot.context.config.ConfigDataResource;
 final class ImportResource extends ConfigDataResource {
     private final List<String> prefixes;
     private final boolean allowsEmpty;
-    private final HoldfastProperties settings;
-    private final Imports imports;
 
-    ImportResource(List<String> prefixes, boolean allowsEmpty, HoldfastProperties settings, Imports imports) {
+    ImportResource(List<String> prefixes, boolean allowsEmpty) {
         this.prefixes = prefixes;
         this.allowsEmpty = allowsEmpty;
-        this.settings = settings;
-        this.imports = imports;
     }
 
     List<String> prefixes() {
@@ -23,15 +19,6 @@ final class ImportResource extends ConfigDataResource {
 
     boolean allowsEmpty() {
         return allowsEmpty;
-    }
-
-    HoldfastProperties settings() {
-        return settings;
-    }
-
-    /** Returns the imports of the application, or null if the config is read without a {@code SpringApplication}. */
-    Imports imports() {
-        return imports;
     }
 
     @Override

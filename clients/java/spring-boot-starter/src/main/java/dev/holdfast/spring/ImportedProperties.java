@@ -17,6 +17,8 @@ import org.springframework.core.env.MapPropertySource;
 
 /** A config as Spring's properties. Each knows its key, for Spring's error messages. */
 final class ImportedProperties extends MapPropertySource implements OriginLookup<String> {
+    private static final ConfigurationPropertyName OWN_SETTINGS = ConfigurationPropertyName.of("holdfast");
+
     private final Config config;
     private final Map<String, Item> items;
 
@@ -55,6 +57,8 @@ final class ImportedProperties extends MapPropertySource implements OriginLookup
             values.keySet().removeIf(earlier -> isIn(replaced, ChangedNames.parse(earlier)));
             values.putAll(layer);
         }
+        // They would give the beans another cluster or namespace than the import.
+        values.keySet().removeIf(property -> OWN_SETTINGS.isAncestorOf(ChangedNames.parse(property)));
         return new ImportedProperties(name, config, Collections.unmodifiableMap(values), items);
     }
 

@@ -1,10 +1,10 @@
 package dev.holdfast.spring;
 
-import java.util.Arrays;
-import java.util.HashMap;
 import java.util.List;
-import java.util.Map;
+import java.util.Objects;
 import java.util.concurrent.CopyOnWriteArrayList;
+import java.util.stream.Stream;
+import org.springframework.beans.TypeMismatchException;
 import org.springframework.boot.SpringApplication;
 import org.springframework.boot.availability.ApplicationAvailability;
 import org.springframework.boot.availability.ReadinessState;
@@ -12,47 +12,51 @@ import org.springframework.boot.context.event.ApplicationEnvironmentPreparedEven
 import org.springframework.boot.context.event.ApplicationFailedEvent;
 import org.springframework.boot.context.event.ApplicationPreparedEvent;
 import org.springframework.boot.context.event.ApplicationStartedEvent;
+import org.springframework.boot.context.properties.ConfigurationPropertiesBindException;
+import org.springframework.boot.context.properties.bind.BindException;
+import org.springframework.boot.context.properties.bind.BindHandler;
+import org.springframework.boot.context.properties.bind.Bindable;
 import org.springframework.boot.context.properties.bind.Binder;
+import org.springframework.boot.context.properties.bind.handler.NoUnboundElementsBindHandler;
+import org.springframework.boot.context.properties.source.UnboundElementsSourceFilter;
 import org.springframework.context.ApplicationEvent;
 import org.springframework.context.ApplicationListener;
 import org.springframework.context.ConfigurableApplicationContext;
 import org.springframework.context.event.ContextClosedEvent;
 import org.springframework.core.Ordered;
-import org.springframework.core.env.EnumerablePropertySource;
-import org.springframework.core.env.MapPropertySource;
+import org.springframework.core.env.ConfigurableEnvironment;
 import org.springframework.core.env.MutablePropertySources;
+import org.springframework.util.PlaceholderResolutionException;
 
-/** The imports of one application, which it ties to the application's life. Each {@code SpringApplication} creates one. */
+/** Opens the imports of one application, and ties them to its life. Each {@code SpringApplication} creates one. */
 final class Imports implements ApplicationListener<ApplicationEvent>, Ordered {
     private static final String BEAN = "holdfastImports";
-    /**
-     * The loader finds this object as a default property, because Spring Cloud keeps those when it loads the config again. The
-     * bootstrap context would not do: its type differs between Spring Boot 3 and 4.
-     */
-    private static final String PROPERTY = "holdfast-imports";
-
-    private static final String DEFAULTS = "defaultProperties";
+    /** The failures of a start that are certain to be about properties. */
+    private static final List<Class<?>> OF_CONFIG = List.of(
+            ConfigurationPropertiesBindException.class,
+            BindException.class,
+            PlaceholderResolutionException.class,
+            TypeMismatchException.class);
 
     private final List<LiveImport> open = new CopyOnWriteArrayList<>();
     private volatile SpringApplication application;
     private volatile ConfigurableApplicationContext context;
     private volatile boolean isStarted;
 
-    static Imports find(Binder binder) {
-        return binder.bind(PROPERTY, Object.class).map(Imports.class::cast).orElse(null);
-    }
+    /** The imports as a bean. This class itself would be registered as a listener a second time. */
+    record Status(List<LiveImport> imports) {}
 
-    /** This is just before the config is loaded. */
+    /** This is just after the config files are read, and before logging is set up. */
     @Override
     public int getOrder() {
-        return HIGHEST_PRECEDENCE + 9;
+        return HIGHEST_PRECEDENCE + 11;
     }
 
     @Override
     public void onApplicationEvent(ApplicationEvent event) {
         if (event instanceof ApplicationEnvironmentPreparedEvent prepared && context == null) {
             application = prepared.getSpringApplication();
-            announceIn(prepared.getEnvironment().getPropertySources());
+            openAll(prepared.getEnvironment());
         }
         // The events of child contexts arrive here too.
         if (event.getSource() != application && event.getSource() != context) {
@@ -65,49 +69,59 @@ final class Imports implements ApplicationListener<ApplicationEvent>, Ordered {
             isStarted = true;
             open.forEach(imported -> imported.live().confirm());
         } else if (event instanceof ApplicationFailedEvent failed) {
-            open.forEach(imported -> imported.live().reject(failed.getException()));
-            open.forEach(LiveImport::close);
+            fail(failed.getException());
         } else if (event instanceof ContextClosedEvent) {
             open.forEach(LiveImport::close);
         }
     }
 
-    private void announceIn(MutablePropertySources sources) {
-        Map<String, Object> defaults = new HashMap<>();
-        if (sources.remove(DEFAULTS) instanceof EnumerablePropertySource<?> earlier) {
-            Arrays.stream(earlier.getPropertyNames()).forEach(name -> defaults.put(name, earlier.getProperty(name)));
+    private void openAll(ConfigurableEnvironment environment) {
+        MutablePropertySources sources = environment.getPropertySources();
+        List<ImportLoader.Place> places = sources.stream()
+                .filter(ImportLoader.Place.class::isInstance)
+                .map(ImportLoader.Place.class::cast)
+                .toList();
+        if (places.isEmpty()) {
+            return;
         }
-        defaults.put(PROPERTY, this);
-        sources.addLast(new MapPropertySource(DEFAULTS, defaults));
+        BindHandler strict = new NoUnboundElementsBindHandler(BindHandler.DEFAULT, new UnboundElementsSourceFilter());
+        HoldfastProperties settings =
+                Binder.get(environment).bindOrCreate("holdfast", Bindable.of(HoldfastProperties.class), strict);
+        if (settings.enabled()) {
+            for (ImportLoader.Place place : places) {
+                LiveImport imported = new LiveImport(place.resource(), settings, this);
+                open.add(imported);
+                sources.addBefore(place.getName(), imported.source());
+            }
+        }
     }
 
-    /** The imports as a bean. This class itself would be registered as a listener a second time. */
-    record Status(List<LiveImport> imports) {}
-
-    boolean hasContext() {
-        return context != null;
+    /**
+     * Any other failure, such as a port that is in use, may have nothing to do with a release. A rollout withdraws one under which
+     * a replica ends three times, whatever the cause.
+     */
+    private void fail(Throwable failure) {
+        Stream.iterate(failure, Objects::nonNull, Throwable::getCause)
+                .limit(64)
+                .filter(cause -> OF_CONFIG.stream().anyMatch(type -> type.isInstance(cause)))
+                .findFirst()
+                .ifPresent(cause -> open.forEach(imported -> imported.live().reject(cause)));
+        open.forEach(LiveImport::close);
     }
 
-    void add(LiveImport imported) {
-        open.add(imported);
-    }
-
-    /** Spring Boot reports readiness from the end of the start on. */
+    /** Spring Boot reports no readiness until the runners have returned, which a worker's never does. */
     void checkReadiness() {
-        ApplicationAvailability availability = isStarted
-                ? context.getBeanProvider(ApplicationAvailability.class).getIfAvailable()
-                : null;
-        if (availability == null || availability.getReadinessState() != ReadinessState.ACCEPTING_TRAFFIC) {
+        if (!isStarted) {
+            throw new IllegalStateException("the application is starting");
+        }
+        ApplicationAvailability availability =
+                context.getBeanProvider(ApplicationAvailability.class).getIfAvailable();
+        if (availability != null && availability.getState(ReadinessState.class) == ReadinessState.REFUSING_TRAFFIC) {
             throw new IllegalStateException("the application is not ready");
         }
     }
 
     synchronized void refresh(ImportedProperties old, ImportedProperties next) {
         new Refresh(context, old, next).run();
-    }
-
-    @Override
-    public String toString() {
-        return open.toString();
     }
 }

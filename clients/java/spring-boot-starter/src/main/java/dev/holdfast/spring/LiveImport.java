@@ -13,15 +13,17 @@ import java.nio.file.Path;
 /** The live config behind one import. It has a client of its own, because it exists before all beans and outlives a failed start. */
 final class LiveImport {
     private final ImportResource resource;
+    private final Imports imports;
     private final Holdfast holdfast;
     private final LiveConfig live;
     private volatile ImportedProperties source;
 
-    LiveImport(ImportResource resource) {
+    LiveImport(ImportResource resource, HoldfastProperties settings, Imports imports) {
         this.resource = resource;
-        holdfast = resource.settings().connect();
+        this.imports = imports;
+        holdfast = settings.connect();
         try {
-            live = holdfast.liveConfig(resource.prefixes(), options());
+            live = holdfast.liveConfig(resource.prefixes(), options(settings.config()));
         } catch (HoldfastException | IllegalArgumentException | InterruptedException e) {
             holdfast.close();
             if (e instanceof InterruptedException) {
@@ -31,17 +33,13 @@ final class LiveImport {
         }
     }
 
-    private LiveOptions options() {
-        HoldfastProperties.ImportedConfig settings = resource.settings().config();
-        Imports imports = resource.imports();
+    private LiveOptions options(HoldfastProperties.ImportedConfig settings) {
         LiveOptions options = LiveOptions.defaults()
                 .onChange(this::apply)
+                .health(imports::checkReadiness)
                 .labels(settings.labels())
                 .confirmLater();
-        if (imports != null) {
-            options = options.health(imports::checkReadiness);
-        }
-        if (imports == null || !settings.refresh()) {
+        if (!settings.refresh()) {
             options = options.once();
         }
         if (settings.released()) {
@@ -61,7 +59,7 @@ final class LiveImport {
     private void apply(Config config) throws IOException {
         ImportedProperties next = ImportedProperties.of(resource.toString(), config);
         if (live != null) {
-            resource.imports().refresh(source, next);
+            imports.refresh(source, next);
         }
         source = next;
     }

@@ -1,7 +1,6 @@
 package dev.holdfast.spring;
 
 import java.beans.PropertyDescriptor;
-import java.lang.reflect.Method;
 import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.Collection;
@@ -13,19 +12,17 @@ import org.springframework.aop.scope.ScopedProxyUtils;
 import org.springframework.beans.BeanUtils;
 import org.springframework.beans.BeanWrapper;
 import org.springframework.beans.BeanWrapperImpl;
-import org.springframework.beans.factory.config.BeanPostProcessor;
+import org.springframework.beans.factory.config.BeanDefinition;
 import org.springframework.beans.factory.config.ConfigurableListableBeanFactory;
-import org.springframework.beans.factory.support.RootBeanDefinition;
+import org.springframework.beans.factory.support.AbstractBeanDefinition;
 import org.springframework.boot.context.properties.ConfigurationProperties;
-import org.springframework.boot.context.properties.ConfigurationPropertiesBindingPostProcessor;
 import org.springframework.boot.context.properties.ConstructorBound;
 import org.springframework.boot.context.properties.bind.BindMethod;
 import org.springframework.boot.context.properties.source.ConfigurationPropertyName;
-import org.springframework.context.ApplicationContext;
-import org.springframework.core.annotation.AnnotatedElementUtils;
+import org.springframework.context.support.GenericApplicationContext;
 import org.springframework.util.ClassUtils;
 
-/** A bean with {@code @ConfigurationProperties}, and a new instance of it that a config would give. */
+/** A bean with {@code @ConfigurationProperties}, and the new instance of it that a config would give. */
 final class PropertiesBean {
     private final ConfigurableListableBeanFactory beans;
     private final String name;
@@ -59,43 +56,62 @@ final class PropertiesBean {
         return name;
     }
 
-    boolean isSingleton() {
-        return beans.getMergedBeanDefinition(name).isSingleton();
+    /** Returns whether it exists, and is not created again by a scope. */
+    boolean isRunning() {
+        return beans.containsSingleton(name);
     }
 
     boolean isImmutable() {
         return beans.getBeanDefinition(name).getAttribute(BindMethod.class.getName()) == BindMethod.VALUE_OBJECT;
     }
 
-    /** A bean that a method has annotated, such as a connection pool, is more than its properties. */
+    /** A second instance of a bean that owns something, such as a pool of connections, could disturb the first. */
     boolean canBeRebuilt() {
-        Method factory = beans.getMergedBeanDefinition(name) instanceof RootBeanDefinition root
-                ? root.getResolvedFactoryMethod()
-                : null;
-        boolean isAnnotatedByFactory =
-                factory != null && AnnotatedElementUtils.hasAnnotation(factory, ConfigurationProperties.class);
-        return !isAnnotatedByFactory
-                && (isImmutable()
-                        || Arrays.stream(type.getDeclaredConstructors()).anyMatch(it -> it.getParameterCount() == 0));
+        return !AutoCloseable.class.isAssignableFrom(type);
     }
 
-    /** Binds and validates a new instance, as Spring Boot does at the start. */
-    Object rebuild(ApplicationContext scratch) {
+    /** Creates, binds, validates and initializes a new instance, as the next start would. */
+    Object rebuild(GenericApplicationContext scratch) {
         if (isImmutable()) {
             return ConstructorBound.from(scratch, name, type);
         }
-        BeanPostProcessor binder =
-                scratch.getBean(ConfigurationPropertiesBindingPostProcessor.BEAN_NAME, BeanPostProcessor.class);
-        return binder.postProcessBeforeInitialization(BeanUtils.instantiateClass(type), name);
+        AbstractBeanDefinition definition =
+                ((AbstractBeanDefinition) beans.getMergedBeanDefinition(name)).cloneBeanDefinition();
+        definition.setScope(BeanDefinition.SCOPE_SINGLETON);
+        scratch.registerBeanDefinition(name, definition);
+        return scratch.getBean(name);
     }
 
-    /** Gives the running bean the changed values of a new instance. Unlike binding it again, this also removes a value. */
-    void update(Object rebuilt, ChangedNames changed) {
-        Object bean = beans.getSingleton(name);
-        if (bean != null) {
-            Object target = Objects.requireNonNullElse(AopProxyUtils.getSingletonTarget(bean), bean);
-            copy(new BeanWrapperImpl(rebuilt), new BeanWrapperImpl(target), prefix, changed);
+    /**
+     * Gives the running bean the values of a new instance whose keys have changed, or which its initialization derives from those.
+     * Unlike binding it again, this also removes a value.
+     */
+    void update(Object before, Object after, ChangedNames changed) {
+        BeanWrapper running = new BeanWrapperImpl(running());
+        BeanWrapper from = new BeanWrapperImpl(after);
+        copy(from, running, prefix, changed);
+        BeanWrapper earlier = new BeanWrapperImpl(before);
+        for (PropertyDescriptor descriptor : from.getPropertyDescriptors()) {
+            String property = descriptor.getName();
+            boolean isValue = descriptor.getReadMethod() != null
+                    && descriptor.getWriteMethod() != null
+                    && BeanUtils.isSimpleValueType(descriptor.getPropertyType());
+            if (isValue && !Objects.equals(earlier.getPropertyValue(property), from.getPropertyValue(property))) {
+                running.setPropertyValue(property, from.getPropertyValue(property));
+            }
         }
+    }
+
+    /** Binds the running bean and runs its life cycle methods again, as Spring Cloud does. That reaches what has no getter. */
+    void initializeAgain() {
+        Object running = running();
+        beans.destroyBean(running);
+        beans.initializeBean(running, name);
+    }
+
+    private Object running() {
+        Object bean = beans.getSingleton(name);
+        return Objects.requireNonNullElse(AopProxyUtils.getSingletonTarget(bean), bean);
     }
 
     private static void copy(BeanWrapper from, BeanWrapper to, ConfigurationPropertyName parent, ChangedNames changed) {
@@ -106,15 +122,23 @@ final class PropertiesBean {
                 continue;
             }
             Object value = from.getPropertyValue(property);
-            if (descriptor.getWriteMethod() != null) {
+            Object target = to.getPropertyValue(property);
+            boolean hasBoth = value != null && target != null;
+            if (descriptor.getWriteMethod() != null && !(hasBoth && isMutableBean(value))) {
                 to.setPropertyValue(property, value);
-            } else if (value != null && to.getPropertyValue(property) != null) {
-                copyInto(to.getPropertyValue(property), value, path, changed);
+            } else if (hasBoth) {
+                copyInto(target, value, path, changed);
             }
         }
     }
 
-    /** Updates a value that has no setter in place, as Spring Boot binds it. */
+    /** Spring Boot binds such a value in place, so other beans may have kept a reference to it. */
+    private static boolean isMutableBean(Object value) {
+        return !(value instanceof Map || value instanceof Collection || BeanUtils.isSimpleValueType(value.getClass()))
+                && Arrays.stream(BeanUtils.getPropertyDescriptors(value.getClass()))
+                        .anyMatch(property -> property.getWriteMethod() != null);
+    }
+
     @SuppressWarnings("unchecked")
     private static void copyInto(Object target, Object value, ConfigurationPropertyName path, ChangedNames changed) {
         if (target instanceof Map<?, ?> map) {

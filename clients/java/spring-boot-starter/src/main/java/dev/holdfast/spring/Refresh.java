@@ -3,24 +3,24 @@ package dev.holdfast.spring;
 import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.Set;
+import java.util.TreeSet;
 import java.util.stream.Collectors;
 import org.apache.commons.logging.Log;
 import org.apache.commons.logging.LogFactory;
-import org.springframework.boot.context.properties.BoundConfigurationProperties;
-import org.springframework.boot.context.properties.ConfigurationPropertiesBindingPostProcessor;
+import org.springframework.aop.scope.ScopedProxyUtils;
 import org.springframework.boot.context.properties.bind.BindException;
 import org.springframework.boot.context.properties.bind.validation.BindValidationException;
-import org.springframework.boot.context.properties.source.ConfigurationPropertySources;
 import org.springframework.context.ConfigurableApplicationContext;
-import org.springframework.context.support.GenericApplicationContext;
 import org.springframework.core.NestedExceptionUtils;
-import org.springframework.core.env.AbstractEnvironment;
-import org.springframework.core.env.ConfigurableEnvironment;
-import org.springframework.core.env.MutablePropertySources;
 import org.springframework.util.ClassUtils;
 import org.springframework.validation.FieldError;
 
-/** Moves a running application from one config to the next. If that throws, the application has the previous one. */
+/**
+ * Moves a running application from one config to the next. If that throws, the application has the previous one.
+ *
+ * <p>Everything that has a changed property is first built with both configs. Only what works with the old one can reject the new.
+ */
 final class Refresh {
     private static final Log LOG = LogFactory.getLog(Refresh.class);
     private static final boolean HAS_CLOUD = ClassUtils.isPresent(
@@ -30,7 +30,6 @@ final class Refresh {
     private final ImportedProperties old;
     private final ImportedProperties next;
     private final ChangedNames changed;
-    private final List<PropertiesBean> touched;
 
     /** All that a config gives the application. It is built without a change to that. */
     private record Prepared(ImportedProperties source, Map<PropertiesBean, Object> instances, LogLevels levels) {}
@@ -39,8 +38,7 @@ final class Refresh {
         this.context = context;
         this.old = old;
         this.next = next;
-        changed = new ChangedNames(old, next, environmentWith(next));
-        touched = PropertiesBean.touchedBy(changed, context.getBeanFactory());
+        changed = new ChangedNames(old, next, Rehearsal.environmentWith(context.getEnvironment(), next));
     }
 
     void run() {
@@ -48,25 +46,69 @@ final class Refresh {
             context.getEnvironment().getPropertySources().replace(old.getName(), next);
             return;
         }
-        LogLevels oldLevels = LogLevels.of(context.getEnvironment());
-        Prepared prepared;
-        try {
-            prepared = prepare(next);
+        List<PropertiesBean> touched = PropertiesBean.touchedBy(changed, context.getBeanFactory());
+        List<ValueCheck> values = ValueCheck.touchedBy(changed, context.getBeanFactory());
+        try (Rehearsal withOld = new Rehearsal(context, old);
+                Rehearsal withNext = new Rehearsal(context, next)) {
+            Prepared before = new Prepared(old, new LinkedHashMap<>(), LogLevels.of(withOld.environment()));
+            Prepared after = new Prepared(next, new LinkedHashMap<>(), LogLevels.of(withNext.environment()));
+            for (PropertiesBean bean : touched) {
+                if (bean.canBeRebuilt() && works(() -> before.instances().put(bean, withOld.build(bean)))) {
+                    after.instances().put(bean, withNext.build(bean));
+                }
+            }
+            for (ValueCheck value : values) {
+                if (works(() -> value.check(withOld.environment(), context.getBeanFactory()))) {
+                    value.check(withNext.environment(), context.getBeanFactory());
+                }
+            }
+            moveOrReturn(before, after);
+            LOG.info("Applied " + next.config() + ", with " + changed.all().size() + " changed properties");
+            warnOfStaleBeans(touched, after.instances().keySet(), values);
         } catch (RuntimeException e) {
             throw explained(e);
         }
+    }
+
+    private static boolean works(Runnable step) {
         try {
-            activate(prepared, oldLevels);
+            step.run();
+            return true;
+        } catch (RuntimeException e) {
+            LOG.debug("A bean cannot be checked, because it also fails with the present config", e);
+            return false;
+        }
+    }
+
+    private void moveOrReturn(Prepared before, Prepared after) {
+        try {
+            move(before, after);
         } catch (RuntimeException e) {
             try {
-                activate(prepare(old), prepared.levels());
+                move(after, before);
             } catch (RuntimeException again) {
                 LOG.error("Cannot return to " + old.config(), again);
             }
-            throw explained(e);
+            throw e;
         }
-        LOG.info("Applied " + next.config() + ", with " + changed.all().size() + " changed properties");
-        warnOfStaleBeans();
+    }
+
+    private void move(Prepared from, Prepared to) {
+        context.getEnvironment().getPropertySources().replace(old.getName(), to.source());
+        to.instances().forEach((bean, instance) -> {
+            if (bean.isRunning() && !bean.isImmutable()) {
+                bean.update(from.instances().get(bean), instance, changed);
+                // Spring Cloud does this for all of them.
+                if (!HAS_CLOUD) {
+                    bean.initializeAgain();
+                }
+            }
+        });
+        to.levels().replace(from.levels(), context);
+        if (HAS_CLOUD) {
+            CloudRefresh.run(context, changed.all());
+        }
+        context.publishEvent(new ConfigChangedEvent(context, changed.all()));
     }
 
     /** Spring's outermost message names only the bean, and its innermost only the mistake. */
@@ -85,64 +127,17 @@ final class Refresh {
                 : new IllegalArgumentException(named.getMessage() + ": " + root.getMessage(), error);
     }
 
-    private ConfigurableEnvironment environmentWith(ImportedProperties source) {
-        MutablePropertySources sources = new MutablePropertySources();
-        context.getEnvironment().getPropertySources().stream()
-                .filter(other -> !ConfigurationPropertySources.isAttachedConfigurationPropertySource(other))
-                .forEach(sources::addLast);
-        sources.replace(old.getName(), source);
-        ConfigurableEnvironment environment = new AbstractEnvironment(sources) {};
-        environment.setConversionService(context.getEnvironment().getConversionService());
-        ConfigurationPropertySources.attach(environment);
-        return environment;
-    }
-
-    /** Binds in a context of its own, which shares the application's converters and validators, and publishes no event to it. */
-    private Prepared prepare(ImportedProperties source) {
-        ConfigurableEnvironment environment = environmentWith(source);
-        try (GenericApplicationContext scratch = new GenericApplicationContext()) {
-            scratch.setEnvironment(environment);
-            scratch.setClassLoader(context.getClassLoader());
-            scratch.getDefaultListableBeanFactory().setParentBeanFactory(context.getBeanFactory());
-            scratch.getBeanFactory()
-                    .setConversionService(context.getBeanFactory().getConversionService());
-            ConfigurationPropertiesBindingPostProcessor.register(scratch);
-            // Otherwise the application's record of bound properties would get those of a config that may be rejected.
-            scratch.registerBean(BoundConfigurationProperties.class.getName(), BoundConfigurationProperties.class);
-            scratch.refresh();
-            Map<PropertiesBean, Object> instances = new LinkedHashMap<>();
-            touched.stream()
-                    .filter(PropertiesBean::canBeRebuilt)
-                    .forEach(bean -> instances.put(bean, bean.rebuild(scratch)));
-            return new Prepared(source, instances, LogLevels.of(environment));
-        }
-    }
-
-    private void activate(Prepared prepared, LogLevels earlierLevels) {
-        context.getEnvironment().getPropertySources().replace(old.getName(), prepared.source());
-        prepared.instances().forEach((bean, instance) -> {
-            if (bean.isSingleton() && !bean.isImmutable()) {
-                bean.update(instance, changed);
-            }
-        });
-        prepared.levels().replace(earlierLevels, context);
-        if (HAS_CLOUD) {
-            CloudRefresh.run(context, changed.all());
-        }
-        context.publishEvent(new ConfigChangedEvent(context, changed.all()));
-    }
-
-    private void warnOfStaleBeans() {
-        for (PropertiesBean bean : touched) {
-            if (bean.isSingleton() && (bean.isImmutable() || !bean.canBeRebuilt() && !HAS_CLOUD)) {
-                LOG.warn("The bean '" + bean.name() + "' keeps its old properties until the next start");
-            } else if (bean.isSingleton()
-                    && !bean.canBeRebuilt()
-                    && changed.all().stream()
-                            .anyMatch(name -> old.containsProperty(name) && !next.containsProperty(name))) {
-                LOG.warn("The bean '" + bean.name()
-                        + "' may keep a property that was removed, unless it has @RefreshScope");
-            }
+    private void warnOfStaleBeans(List<PropertiesBean> touched, Set<PropertiesBean> rebuilt, List<ValueCheck> values) {
+        Set<String> stale = new TreeSet<>();
+        touched.stream()
+                .filter(bean -> bean.isImmutable() || !rebuilt.contains(bean))
+                .forEach(bean -> stale.add(bean.name()));
+        values.forEach(value -> stale.add(value.bean()));
+        // A bean of a scope is created again, and only its proxy is a singleton.
+        stale.removeIf(name -> !context.getBeanFactory().containsSingleton(name)
+                || context.containsBeanDefinition(ScopedProxyUtils.getTargetBeanName(name)));
+        if (!stale.isEmpty()) {
+            LOG.warn("The beans " + stale + " may keep old values until the next start");
         }
     }
 }

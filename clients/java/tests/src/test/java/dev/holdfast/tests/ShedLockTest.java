@@ -16,6 +16,8 @@ import java.time.Duration;
 import java.time.Instant;
 import java.util.List;
 import java.util.Optional;
+import java.util.concurrent.ExecutionException;
+import java.util.concurrent.Future;
 import java.util.concurrent.atomic.AtomicInteger;
 import net.javacrumbs.shedlock.core.DefaultLockingTaskExecutor;
 import net.javacrumbs.shedlock.core.LockConfiguration;
@@ -83,6 +85,23 @@ class ShedLockTest {
                                         .asLong()
                                 - 1)
                         .toHours());
+    }
+
+    @Test
+    void aReplicaThatIsCutOffForLongerThanLockAtLeastForDoesNotRepeatTheRun() throws Exception {
+        try (Relay relay = new Relay(server);
+                Holdfast holdfast = relay.connect(server)) {
+            LockConfiguration job = job("late", Duration.ofMinutes(1), Duration.ofSeconds(2));
+            relay.cut();
+            Future<Optional<SimpleLock>> late = Eventually.inThread(() -> new HoldfastLockProvider(holdfast).lock(job));
+            Eventually.await("its first attempt", () -> relay.requests() > 0);
+            provider.lock(job).orElseThrow().unlock();
+            Eventually.await("the end of the minimum hold", () -> isFree("late"));
+            relay.heal();
+            String message = assertThrows(ExecutionException.class, () -> Eventually.get(late))
+                    .getMessage();
+            assertTrue(message.contains("longer than lockAtLeastFor"), message);
+        }
     }
 
     @Test

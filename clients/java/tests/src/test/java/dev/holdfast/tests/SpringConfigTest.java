@@ -25,6 +25,7 @@ import org.junit.jupiter.api.Tag;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.extension.ExtendWith;
 import org.junit.jupiter.api.io.TempDir;
+import org.springframework.beans.factory.annotation.Value;
 import org.springframework.boot.availability.AvailabilityChangeEvent;
 import org.springframework.boot.availability.ReadinessState;
 import org.springframework.boot.context.properties.ConfigurationProperties;
@@ -127,7 +128,10 @@ class SpringConfigTest {
         cli.run("config", "import", directory.resolve("base.yml").toString(), "--prefix", "base/");
         cli.run("config", "import", directory.resolve("top.properties").toString(), "--prefix", "top/");
         try (Child child = new Child(
-                server, Map.of("D", "environment"), Printing.class, "-Dspring.config.location=" + directory + "/")) {
+                server,
+                Map.of("D", "environment", "HOLDFAST_TIMEOUT", "1m30s"),
+                Printing.class,
+                "-Dspring.config.location=" + directory + "/")) {
             child.expect("[dev, base, top, environment, top, 2] [9] {404=a, 500=b}");
         }
     }
@@ -177,6 +181,116 @@ class SpringConfigTest {
                     "the level",
                     () -> org.apache.commons.logging.LogFactory.getLog("org.example.A")
                             .isTraceEnabled());
+        }
+    }
+
+    /** It has a dependency, derives and checks values, and has one that cannot be read. */
+    @ConfigurationProperties("pool")
+    public static class Pool {
+        private final Shop shop;
+        private final Shop nested = new Shop();
+        private volatile int size;
+        private volatile String secret;
+        private volatile String summary;
+        private volatile Shop replaceable = nested;
+
+        @Value("${fixed:1}")
+        private int fixed;
+
+        Pool(Shop shop) {
+            this.shop = shop;
+        }
+
+        @jakarta.annotation.PostConstruct
+        void derive() {
+            if (size < 0) {
+                throw new IllegalStateException("the size is negative");
+            }
+            summary = List.of(size, secret, nested.getPort(), shop.getPort(), fixed)
+                    .toString();
+        }
+
+        public void setSize(int size) {
+            this.size = size;
+        }
+
+        public void setSecret(String secret) {
+            this.secret = secret;
+        }
+
+        public Shop getInner() {
+            return replaceable;
+        }
+
+        public void setInner(Shop inner) {
+            replaceable = inner;
+        }
+    }
+
+    @Test
+    void aBeanWithADependencyAndAnInitializationIsCheckedAndUpdated() throws Exception {
+        holdfast.put("whole/pool/secret", "a");
+        try (ConfigurableApplicationContext context =
+                Application.with(Shop.Enabled.class, Pool.class).run("--spring.config.import=holdfast:whole/")) {
+            holdfast.txn(Txn.when()
+                    .then(
+                            Txn.Op.put("whole/pool/size", "2"),
+                            Txn.Op.put("whole/pool/secret", "b"),
+                            Txn.Op.put("whole/pool/inner/port", "3")));
+            Eventually.await("the update", () -> "[2, b, 3, 1, 1]".equals(context.getBean(Pool.class).summary));
+            for (List<String> mistake : List.of(
+                    List.of("pool/size", "-1", "negative"),
+                    List.of("pool/size", "x", "pool.size"),
+                    List.of("fixed", "x", "${fixed:1}"))) {
+                holdfast.txn(Txn.when().then(Txn.Op.put("whole/" + mistake.get(0), mistake.get(1))));
+                Eventually.await(
+                        "the rejection of " + mistake, () -> status("whole/").contains(mistake.get(2)));
+                assertEquals("[2, b, 3, 1, 1]", context.getBean(Pool.class).summary);
+                holdfast.put("whole/pool/size", "2");
+            }
+        }
+    }
+
+    @Test
+    void aWorkerPassesAReleaseAndAStartThatFailsForAnotherReasonDoesNotWithdrawIt() throws Exception {
+        holdfast.put("worker/shop/port", "80");
+        release("worker/");
+        holdfast.put("worker/shop/port", "81");
+        release("worker/", "--step=canary=true", "--pause=1s");
+        String[] arguments = {
+            "--spring.config.import=holdfast:worker/",
+            "--holdfast.config.released=true",
+            "--holdfast.config.labels.canary=true"
+        };
+        assertTrue(
+                Application.failure(Application.with(Unlucky.class), arguments).contains("in use"));
+        Application.with(Worker.class).run(arguments).close();
+        assertEquals("v2", cli.get("~/rollout?prefix=worker/").get("current").asText());
+    }
+
+    static class Unlucky {
+        Unlucky() {
+            throw new IllegalStateException("the port is in use");
+        }
+    }
+
+    /** The application is not ready while this runs. */
+    static class Worker implements org.springframework.boot.CommandLineRunner {
+        @Override
+        public void run(String... arguments) throws Exception {
+            String[] command = {
+                Cli.program(),
+                "config",
+                "release",
+                "status",
+                "worker/",
+                "--wait=1m",
+                "--endpoint",
+                System.getProperty("holdfast.endpoint"),
+                "--namespace",
+                System.getProperty("holdfast.namespace")
+            };
+            Cli.execute(new ProcessBuilder(command));
         }
     }
 

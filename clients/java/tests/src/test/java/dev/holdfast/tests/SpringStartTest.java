@@ -6,6 +6,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import dev.holdfast.Holdfast;
 import dev.holdfast.junit.HoldfastExtension;
 import dev.holdfast.junit.HoldfastServer;
+import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.Map;
 import org.junit.jupiter.api.Tag;
@@ -38,7 +39,7 @@ class SpringStartTest {
         expectFailure("HOLDFAST_ENDPOINT", "--holdfast.endpoint=");
         expectFailure("missing.token", "--holdfast.token-file=missing.token");
         expectFailure("namespace-not-found", "--holdfast.namespace=absent");
-        expectFailure("a TTL must be", "--holdfast.lock-ttl=15");
+        expectFailure("holdfast.lock-ttl is 15 ms", "--holdfast.lock-ttl=15");
         expectFailure("invalid-name", "--holdfast.leader-role=" + "x".repeat(300));
     }
 
@@ -99,6 +100,25 @@ class SpringStartTest {
                 .getMethod("health")
                 .invoke(indicator)
                 .toString();
+    }
+
+    @Test
+    void theImportAndTheBeansHaveTheSettingsOfAProfileAndNotThoseOfTheImport(@TempDir Path directory) throws Exception {
+        server.client().put("profile/color", "blue");
+        server.client().put("profile/holdfast/namespace", "of-the-import");
+        Files.writeString(
+                directory.resolve("application.properties"),
+                "spring.config.import=holdfast:profile/\nholdfast.namespace=default\n");
+        Files.writeString(directory.resolve("application-prod.properties"), "holdfast.namespace=" + server.namespace());
+        // The extension's setting would override the files.
+        System.clearProperty("holdfast.namespace");
+        try (ConfigurableApplicationContext context = Application.with()
+                .run("--spring.config.location=" + directory + "/", "--spring.profiles.active=prod")) {
+            assertEquals("blue", context.getEnvironment().getProperty("color"));
+            assertEquals(server.namespace(), context.getBean(Holdfast.class).namespace());
+        } finally {
+            System.setProperty("holdfast.namespace", server.namespace());
+        }
     }
 
     @Test

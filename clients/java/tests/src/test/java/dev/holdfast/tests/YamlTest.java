@@ -1,6 +1,7 @@
 package dev.holdfast.tests;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertThrows;
 
 import dev.holdfast.junit.HoldfastExtension;
 import dev.holdfast.junit.HoldfastServer;
@@ -22,10 +23,13 @@ import org.junit.jupiter.api.Tag;
 import org.junit.jupiter.api.TestFactory;
 import org.junit.jupiter.api.extension.ExtendWith;
 import org.junit.jupiter.api.io.TempDir;
-import org.springframework.boot.context.config.ConfigDataEnvironmentPostProcessor;
+import org.springframework.boot.SpringApplication;
+import org.springframework.boot.builder.SpringApplicationBuilder;
+import org.springframework.boot.context.event.ApplicationEnvironmentPreparedEvent;
 import org.springframework.boot.env.YamlPropertySourceLoader;
+import org.springframework.context.ApplicationListener;
+import org.springframework.core.Ordered;
 import org.springframework.core.env.EnumerablePropertySource;
-import org.springframework.core.env.MapPropertySource;
 import org.springframework.core.env.PropertySource;
 import org.springframework.core.env.StandardEnvironment;
 import org.springframework.core.io.FileSystemResource;
@@ -99,12 +103,7 @@ class YamlTest {
         String prefix = UUID.randomUUID() + "/";
         new Cli(server).run("config", "import", file.toString(), "--prefix", prefix);
 
-        StandardEnvironment environment = new StandardEnvironment();
-        environment
-                .getPropertySources()
-                .addFirst(new MapPropertySource("test", Map.of("spring.config.import", "optional:holdfast:" + prefix)));
-        ConfigDataEnvironmentPostProcessor.applyTo(environment);
-        Map<String, String> actual = properties(environment.getPropertySources().get("holdfast:" + prefix));
+        Map<String, String> actual = imported(prefix);
         Set<String> names = new TreeSet<>(expected.keySet());
         names.addAll(actual.keySet());
         assertEquals(
@@ -113,6 +112,30 @@ class YamlTest {
                         .filter(name -> !Objects.equals(expected.get(name), actual.get(name)))
                         .map(name -> name + ": " + actual.get(name) + " instead of " + expected.get(name))
                         .toList());
+    }
+
+    /** Stops the start when the environment is ready, because the file is of another application. */
+    private static Map<String, String> imported(String prefix) {
+        Map<String, String> properties = new TreeMap<>();
+        SpringApplicationBuilder application = Application.with().listeners(new Capture(prefix, properties));
+        assertThrows(
+                SpringApplication.AbandonedRunException.class,
+                () -> application.run("--spring.config.import=optional:holdfast:" + prefix));
+        return properties;
+    }
+
+    private record Capture(String prefix, Map<String, String> found)
+            implements ApplicationListener<ApplicationEnvironmentPreparedEvent>, Ordered {
+        @Override
+        public int getOrder() {
+            return HIGHEST_PRECEDENCE + 12;
+        }
+
+        @Override
+        public void onApplicationEvent(ApplicationEnvironmentPreparedEvent event) {
+            found.putAll(properties(event.getEnvironment().getPropertySources().get("holdfast:" + prefix)));
+            throw new SpringApplication.AbandonedRunException();
+        }
     }
 
     private static Map<String, String> properties(PropertySource<?> source) {
