@@ -38,7 +38,7 @@ impl Handle {
     pub fn note_service(&self, outage_min: Duration) {
         let now = Instant::now();
         // Only the state of a leader is sure to be complete.
-        let may_have_standbys = self.status().leading.is_none() || self.has_standbys();
+        let may_have_standbys = self.status().leading.is_none() || self.may_have_standbys();
         let mut times = self.inner.fencing.0.lock();
         if may_have_standbys && times.in_service_until.is_none_or(|until| until < now) {
             times.window_end = Some(now + WINDOW);
@@ -54,7 +54,7 @@ impl Handle {
 
     /// Returns whether this leader must still wait for a successor's call.
     pub(crate) fn may_be_replaced(&self) -> bool {
-        if !self.has_standbys() {
+        if !self.may_have_standbys() {
             return false;
         }
         let now = Instant::now();
@@ -63,7 +63,12 @@ impl Handle {
             || times.window_end.is_some_and(|end| now < end)
     }
 
-    /// Returns whether a standby may have been promoted.
+    /// A cluster at the level before [`Level::SUCCESSION`] can be retired, but it cannot record its standbys.
+    fn may_have_standbys(&self) -> bool {
+        self.cluster_level() == Level::HOLDS || self.has_standbys()
+    }
+
+    /// Returns whether the cluster has a record of a standby, which may have been promoted.
     pub fn has_standbys(&self) -> bool {
         self.lineage()
             .succession

@@ -213,7 +213,12 @@ async fn three_replicas_run_each_job_once_and_follow_releases() -> Result<()> {
 async fn in_a_pod_the_application_needs_no_settings_and_names_a_missing_right() -> Result<()> {
     let cluster = Cluster::start_secure(1, AccessMode::Enforced).await?;
     let token = cluster.token_with_role("user", "user", None).await?;
-    cluster.shell()?.with_env("HOLDFAST_TOKEN", &token).text(&["config", "put", "shop/report/pages", "10"])?;
+    cluster.shell()?.with_env("HOLDFAST_TOKEN", &token).text(&[
+        "config",
+        "put",
+        "shop/report/pages",
+        "10",
+    ])?;
     let endpoint = cluster.nodes()[0].api_url();
     let pod = |name: &str, token: &str| cluster.security().pod_dir(name, &endpoint, token);
     let stranger = pod("stranger", &cluster.create_token("stranger").await?)?;

@@ -1,7 +1,7 @@
 //! A successor retires the cluster that it has replaced, also if the regions share no token and no CA.
 
 use std::process::Command;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use holdfast_api::access::Binding;
@@ -15,7 +15,7 @@ use holdfast_tests::harness::{
 
 use super::switchover::{check_returns_retired, following, switchover, wait_ended};
 use super::{flags, wait_caught_up, wait_cause};
-use crate::recovery::{TIMEOUT, check_value, client, cluster_id, put, refusal, run};
+use crate::recovery::{TIMEOUT, check_value, client, cluster_id, impatient, put, refusal, run};
 
 /// A primary and its standby, each with its own CA and admin token.
 struct Regions {
@@ -218,6 +218,34 @@ async fn below_level_6_a_forced_switch_says_that_it_depends_on_its_token() -> Re
     let mut regions = Regions::start_with(&["--max-cluster-level=5"]).await?;
     regions.primary.node_mut(0).kill()?;
     regions.check_lacks_rights("keep the --standby-* flags").await
+}
+
+#[tokio::test]
+async fn below_level_6_the_old_primary_waits_for_its_successor_too() -> Result<()> {
+    let mut regions = Regions::start_with(&["--max-cluster-level=5"]).await?;
+    regions.primary.node_mut(0).kill()?;
+    let endpoints = regions.standby.endpoints();
+    regions.administer_standby(&switchover(&endpoints, &["--force", "--ignore", "rights"])).await?;
+    // Without a call, it serves at the end of its wait.
+    regions.standby.node_mut(0).pause()?;
+    let began = Instant::now();
+    regions.primary.node_mut(0).start()?;
+    put(&regions.primary.admin()?, "key", "unnoticed").await?;
+    ensure!(began.elapsed() >= Duration::from_secs(2), "it took a write after {:?}", began.elapsed());
+
+    regions.primary.node_mut(0).kill()?;
+    regions.standby.node_mut(0).resume()?;
+    regions.primary.node_mut(0).start()?;
+    let admin = impatient(&regions.primary.admin()?);
+    let decided =
+        poll("a write or the retirement", TIMEOUT, async || match put(&admin, "key", "old").await {
+            Err(error) if !format!("{error:?}").contains("cluster-retired") => {
+                Polled::NotYet(error.to_string())
+            }
+            decided => Polled::Ready(decided),
+        });
+    ensure!(decided.await?.is_err(), "the old primary has taken a write");
+    Ok(())
 }
 
 #[tokio::test]
