@@ -86,7 +86,8 @@ async fn the_examples_of_the_client_and_of_tests_run() -> Result<()> {
     for project in projects {
         let mut tests = java(&["mvn", "--batch-mode", "--offline", "surefire:test", "-f"]);
         tests.arg(project).env("HOLDFAST_BIN", Binary::locate()?.path().canonicalize()?);
-        let printed = run(&mut tests).await?;
+        // The extension must hide this from Spring.
+        let printed = run(tests.env("HOLDFAST_TOKEN_FILE", "/missing")).await?;
         ensure!(printed.contains("Tests run: 2, Failures: 0, Errors: 0, Skipped: 0\n"), "{printed}");
     }
     Ok(())

@@ -42,6 +42,7 @@ final class Claim {
     boolean isDelivered;
 
     boolean isReleased;
+    long releasedAt;
 
     /** These describe the grant. */
     Map<LockName, Long> tokens = Map.of();
@@ -110,6 +111,7 @@ final class Claim {
     void markReleased() {
         checkTime();
         isReleased = true;
+        releasedAt = Clock.now();
         lose(LossReason.RELEASED);
         if (forcedRelease != null) {
             forcedRelease.cancel(false);

@@ -20,11 +20,12 @@ final class ConfigCache {
     /** The revision of the assigned release, or 0 while that is provisional. */
     private long currentRelease;
 
-    ConfigCache(Namespace namespace, List<String> prefixes, LiveOptions options) {
+    ConfigCache(List<String> endpoints, Namespace namespace, List<String> prefixes, LiveOptions options) {
         file = options.cacheFile;
         isReleased = options.isReleased;
         isConfirmed = !options.confirmsLater;
-        source = new String(Json.write(List.of(namespace.name(), prefixes, isReleased)), StandardCharsets.UTF_8);
+        source = new String(
+                Json.write(List.of(endpoints, namespace.name(), prefixes, isReleased)), StandardCharsets.UTF_8);
     }
 
     /** Returns the saved config if it is intact and of this source, or else null. */

@@ -1,5 +1,6 @@
 package dev.holdfast;
 
+import java.util.Optional;
 import java.util.concurrent.TimeUnit;
 import java.util.function.Supplier;
 
@@ -7,14 +8,30 @@ import java.util.function.Supplier;
 final class Inbox {
     private Delivery newest;
     private Failure failure;
+    /** Unlike the other, this stays until the follower works again. */
+    private volatile Failure ofFollower;
 
     /** The config is built when it is taken, so that revisions which arrive together cost one merge. */
     record Delivery(Supplier<Config> config, boolean isProvisional) {}
 
     synchronized void put(Supplier<Config> config, boolean isProvisional) {
+        followerWorks();
         newest = new Delivery(config, isProvisional);
         failure = null;
         notifyAll();
+    }
+
+    void followerWorks() {
+        ofFollower = null;
+    }
+
+    void followerFails(Failure why) {
+        ofFollower = why;
+        fail(why);
+    }
+
+    Optional<Failure> followerFailure() {
+        return Optional.ofNullable(ofFollower);
     }
 
     /** Records why no config is to be expected for now. */

@@ -29,7 +29,7 @@ public final class LiveConfig implements AutoCloseable {
         this.transport = transport;
         this.options = options;
         reporter = new Reporter(transport, namespace, prefixes, options);
-        cache = new ConfigCache(namespace, prefixes, options);
+        cache = new ConfigCache(transport.endpoints(), namespace, prefixes, options);
         follower = options.isReleased
                 ? new ReleaseFollower(transport, namespace, prefixes, options, reporter, inbox, cache)
                 : new KeyFollower(transport, namespace, prefixes, reporter, inbox);
@@ -74,6 +74,11 @@ public final class LiveConfig implements AutoCloseable {
         return isFromCache;
     }
 
+    /** Returns why changes do not arrive at present, such as a right that was removed. The config stays, and the client keeps trying. */
+    public Optional<String> followError() {
+        return inbox.followerFailure().map(Failure::toString);
+    }
+
     /** Declares that the program has started with the first config. It is needed only with {@link LiveOptions#confirmLater}. */
     public void confirm() {
         if (!isConfirmed.getAndSet(true) && !isClosed.get()) {
@@ -114,21 +119,18 @@ public final class LiveConfig implements AutoCloseable {
     }
 
     private void keepReceiving() {
-        String lastCode = "";
         try {
             while (!isClosed.get()) {
-                long startedAt = Clock.now();
                 try {
                     follower.follow();
                 } catch (HoldfastException e) {
-                    // One warning is enough for as long as each call fails in the same way.
-                    boolean isRepeated = e.code().equals(lastCode)
-                            && Clock.now() - startedAt < transport.timeout() + Reporter.PERIOD;
+                    boolean isRepeated = inbox.followerFailure()
+                            .filter(last -> last.is(e.code()))
+                            .isPresent();
                     if (current != null && !isRepeated && !isClosed.get()) {
                         Threads.warn("keeping " + current + ", because it cannot be followed: " + e.getMessage());
                     }
-                    lastCode = e.code();
-                    inbox.fail(e.failure());
+                    inbox.followerFails(e.failure());
                 }
                 TimeUnit.SECONDS.sleep(RESTART_PAUSE_SECONDS);
             }

@@ -64,7 +64,8 @@ public final class LiveOptions {
     }
 
     /**
-     * Keeps the last good config in a file, which is used if the cluster does not respond within 2 s at the start. It has the
+     * Keeps the last good config in a file, which is used if the cluster does not respond within 2 s at the start, and if the
+     * endpoints are the same. It has the
      * values unencrypted, and only its owner can read it.
      */
     public LiveOptions cacheFile(Path value) {

@@ -33,8 +33,8 @@ public sealed class LockHandle extends HeldLock implements AutoCloseable permits
     }
 
     /**
-     * Works like {@link #close}, but waits for the whole call, and throws its failure. The lock then ends when its own session
-     * expires. In a shared session, the client keeps trying.
+     * Works like {@link #close}, but waits for the whole call, and throws its failure. The client then keeps
+     * trying, or lets the lock expire.
      *
      * @throws LockLostException if the lock was lost before
      */

@@ -161,15 +161,16 @@ final class Locks {
                                         .threads()
                                         .at(
                                                 Clock.now() + Call.backoff(failures),
-                                                () -> deleteAgain(claim, failures + 1));
+                                                () -> deleteAgain(claim, failures + 1, failure.isTransient()));
                             }
                         },
                         transport.threads().timer());
     }
 
-    /** The keepalives of a shared session would keep the claim for ever. */
-    private synchronized void deleteAgain(Claim claim, int failures) {
-        if (!claim.lease.hasEnded) {
+    /** The keepalives of a shared session would keep the claim for ever, and its own session keeps it for up to an hour. */
+    private synchronized void deleteAgain(Claim claim, int failures, boolean isTransient) {
+        boolean mayBeWorthIt = isTransient && !isSealed && Clock.now() < claim.releasedAt + claim.lease.ttl;
+        if (claim.ownsLease ? mayBeWorthIt : !claim.lease.hasEnded) {
             delete(claim, failures);
         }
     }

@@ -77,6 +77,7 @@ final class ReleaseFollower implements Follower {
             receiveNone(outdated);
             return;
         }
+        inbox.followerWorks();
         if (isNew && hasDelivered && options.isOnce && !reporter.hasFailed()) {
             // The node responds at once for as long as it has another release.
             pause(outdated, Reporter.PERIOD);
@@ -108,6 +109,7 @@ final class ReleaseFollower implements Follower {
             throw Failure.of(Failure.CONFIG_UNUSABLE, "no release of \"" + lastPrefix() + "\" has been rolled out")
                     .toException();
         }
+        inbox.followerWorks();
         if (!hasDelivered) {
             hasDelivered = true;
             inbox.put(() -> new Config(0, null, prefixes, List.of()), false);

@@ -101,6 +101,15 @@ final class Transport {
         return attemptTimeout;
     }
 
+    /** Returns the configured URLs in a fixed order. */
+    List<String> endpoints() {
+        return routes.stream()
+                .map(route -> route.endpoint().toString())
+                .distinct()
+                .sorted()
+                .toList();
+    }
+
     int routeCount() {
         return routes.size();
     }

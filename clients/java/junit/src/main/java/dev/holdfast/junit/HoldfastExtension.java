@@ -3,6 +3,7 @@ package dev.holdfast.junit;
 import dev.holdfast.Holdfast;
 import java.util.HashMap;
 import java.util.Map;
+import java.util.stream.Stream;
 import org.junit.jupiter.api.extension.AfterAllCallback;
 import org.junit.jupiter.api.extension.BeforeAllCallback;
 import org.junit.jupiter.api.extension.ExtensionContext;
@@ -77,6 +78,10 @@ public final class HoldfastExtension
             Map<String, String> replaced = new HashMap<>();
             Map.of("holdfast.endpoint", server.endpoint(), "holdfast.namespace", server.namespace())
                     .forEach((name, value) -> replaced.put(name, System.setProperty(name, value)));
+            // An empty value hides the variable, so that no credential for another cluster reaches the node.
+            Stream.of("token", "token-file", "ca-file", "cert-file", "key-file", "tls-server-name", "pod-dir")
+                    .map(name -> "holdfast." + name)
+                    .forEach(name -> replaced.put(name, System.setProperty(name, "")));
             started = new Started(server, replaced);
             ExtensionContext ofClass =
                     context.getTestMethod().isPresent() ? context.getParent().orElseThrow() : context;

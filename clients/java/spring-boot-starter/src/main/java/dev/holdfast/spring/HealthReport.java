@@ -10,7 +10,10 @@ import java.util.Map;
 record HealthReport(Holdfast holdfast, List<LiveImport> imports) {
     /** An outage is not "down", because restarting the application would not help. */
     boolean isUp() {
-        return witness().lastContact().isPresent() && witness().isReachable();
+        return witness().lastContact().isPresent()
+                && witness().isReachable()
+                && imports.stream()
+                        .allMatch(imported -> imported.live().followError().isEmpty());
     }
 
     /** The client of an import is in steady contact, whereas the application's own may be idle. */
@@ -28,6 +31,7 @@ record HealthReport(Holdfast holdfast, List<LiveImport> imports) {
             config.release().ifPresent(release -> state.put("release", release));
             state.put("revision", config.revision());
             state.put("fromCache", imported.live().isFromCache());
+            imported.live().followError().ifPresent(error -> state.put("error", error));
             details.put(imported.toString(), state);
         }
         return details;

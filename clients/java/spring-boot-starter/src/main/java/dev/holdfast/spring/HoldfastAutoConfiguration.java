@@ -4,14 +4,14 @@ import dev.holdfast.Holdfast;
 import org.springframework.beans.factory.config.ConfigurableListableBeanFactory;
 import org.springframework.boot.autoconfigure.AutoConfiguration;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnMissingBean;
-import org.springframework.boot.autoconfigure.condition.ConditionalOnProperty;
 import org.springframework.boot.context.properties.EnableConfigurationProperties;
 import org.springframework.context.annotation.Bean;
+import org.springframework.context.annotation.Conditional;
 import org.springframework.context.annotation.Import;
 
 /** Adds a client, and the locks for ShedLock and Spring Integration, unless the application has its own. */
-@AutoConfiguration(beforeName = "org.springframework.boot.autoconfigure.integration.IntegrationAutoConfiguration")
-@ConditionalOnProperty(name = "holdfast.enabled", matchIfMissing = true)
+@AutoConfiguration
+@Conditional(WhenEnabled.class)
 @EnableConfigurationProperties(HoldfastProperties.class)
 @Import({SchedulerLocks.class, IntegrationLocks.class, HealthOfBoot3.class, HealthOfBoot4.class})
 public final class HoldfastAutoConfiguration {
@@ -25,8 +25,8 @@ public final class HoldfastAutoConfiguration {
     }
 
     @Bean
-    @ConditionalOnProperty(name = "holdfast.check-at-start", matchIfMissing = true)
-    StartCheck holdfastStartCheck(ConfigurableListableBeanFactory beans, Holdfast holdfast) {
-        return new StartCheck(beans, holdfast);
+    StartCheck holdfastStartCheck(
+            ConfigurableListableBeanFactory beans, Holdfast holdfast, HoldfastProperties settings) {
+        return new StartCheck(beans, holdfast, settings.checkAtStart());
     }
 }

@@ -5,6 +5,7 @@ import dev.holdfast.Holdfast;
 import dev.holdfast.Leadership;
 import dev.holdfast.LockLostException;
 import dev.holdfast.LockOptions;
+import dev.holdfast.LossReason;
 import java.time.Duration;
 import java.util.Objects;
 import java.util.Optional;
@@ -15,6 +16,7 @@ import org.apache.commons.logging.LogFactory;
 import org.springframework.context.ApplicationEventPublisher;
 import org.springframework.context.ApplicationEventPublisherAware;
 import org.springframework.context.SmartLifecycle;
+import org.springframework.core.NestedExceptionUtils;
 import org.springframework.integration.leader.Candidate;
 import org.springframework.integration.leader.Context;
 import org.springframework.integration.leader.event.DefaultLeaderEventPublisher;
@@ -42,6 +44,8 @@ public final class HoldfastLeaderInitiator implements SmartLifecycle, Applicatio
     private boolean isRunning;
     /** It is null from the moment at which a term ends. */
     private Leadership term;
+    /** That of the present or the last term. */
+    private Leadership latest;
     /** Whether the thread is in a campaign, a term or a pause, which an interrupt ends. It must not reach {@code onRevoked}. */
     private boolean isInterruptible;
 
@@ -101,7 +105,17 @@ public final class HoldfastLeaderInitiator implements SmartLifecycle, Applicatio
         isRunning = false;
         term = null;
         interrupt();
-        stopped.thenRun(callback);
+        // The wait is for the resignation. A listener that ends the application after a loss, or in this thread, would
+        // wait for itself.
+        boolean isLost = latest != null
+                && latest.lossReason()
+                        .filter(reason -> reason != LossReason.RELEASED)
+                        .isPresent();
+        if (isLost || thread == Thread.currentThread()) {
+            callback.run();
+        } else {
+            stopped.thenRun(callback);
+        }
     }
 
     private void interrupt() {
@@ -155,6 +169,7 @@ public final class HoldfastLeaderInitiator implements SmartLifecycle, Applicatio
                 return;
             }
             term = won;
+            latest = won;
         }
         won.onLost(reason -> end(won));
         try {
@@ -163,6 +178,11 @@ public final class HoldfastLeaderInitiator implements SmartLifecycle, Applicatio
             awaitEnd();
         } catch (InterruptedException e) {
             LOG.debug("The term of '" + candidate.getRole() + "' has ended");
+        } catch (RuntimeException e) {
+            // A listener can only wrap the interrupt that ends its term.
+            if (!(NestedExceptionUtils.getMostSpecificCause(e) instanceof InterruptedException)) {
+                throw e;
+            }
         } finally {
             revoke();
         }

@@ -4,8 +4,10 @@ import dev.holdfast.Config;
 import dev.holdfast.Item;
 import java.io.IOException;
 import java.util.Collections;
+import java.util.Comparator;
 import java.util.HashMap;
 import java.util.LinkedHashMap;
+import java.util.List;
 import java.util.Map;
 import java.util.Set;
 import java.util.stream.Collectors;
@@ -37,19 +39,30 @@ final class ImportedProperties extends MapPropertySource implements OriginLookup
 
     /**
      * Holdfast merges layers by their keys. Spring also takes {@code a.b} and {@code a/b}, or {@code max-size} and
-     * {@code maxSize}, for the same property, and replaces a list whole. So a later layer wins by those rules too.
+     * {@code maxSize}, for the same property, and replaces a list whole. So a later layer wins by those rules too. Within a layer, the spelling that was
+     * written last wins.
      */
     static ImportedProperties of(String name, Config config) throws IOException {
         Map<String, Object> values = new LinkedHashMap<>();
         Map<String, Item> items = new HashMap<>();
+        List<Map.Entry<String, Item>> oldestFirst = config.items().entrySet().stream()
+                .sorted(Comparator.comparingLong(entry -> entry.getValue().revision()))
+                .toList();
         for (String prefix : config.prefixes()) {
             Map<String, Object> layer = new LinkedHashMap<>();
-            for (Map.Entry<String, Item> entry : config.items().entrySet()) {
+            Map<ConfigurationPropertyName, String> spellings = new HashMap<>();
+            for (Map.Entry<String, Item> entry : oldestFirst) {
                 Item item = entry.getValue();
                 if (item.key().equals(prefix + entry.getKey())) {
                     Map<String, Object> properties = propertiesOf(entry.getKey(), item);
+                    for (String property : properties.keySet()) {
+                        String other = spellings.put(ChangedNames.parse(property), property);
+                        if (other != null && items.get(other).revision() < item.revision()) {
+                            layer.remove(other);
+                        }
+                        items.put(property, item);
+                    }
                     layer.putAll(properties);
-                    properties.keySet().forEach(property -> items.put(property, item));
                 }
             }
             Set<ConfigurationPropertyName> replaced =

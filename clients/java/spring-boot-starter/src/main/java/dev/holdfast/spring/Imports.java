@@ -54,7 +54,11 @@ final class Imports implements ApplicationListener<ApplicationEvent>, Ordered {
 
     @Override
     public void onApplicationEvent(ApplicationEvent event) {
-        if (event instanceof ApplicationEnvironmentPreparedEvent prepared && context == null) {
+        if (event instanceof ApplicationEnvironmentPreparedEvent prepared) {
+            // An application can run again, as at Spring Cloud's /actuator/restart.
+            open.forEach(LiveImport::close);
+            open.clear();
+            isStarted = false;
             application = prepared.getSpringApplication();
             openAll(prepared.getEnvironment());
         }

@@ -57,6 +57,13 @@ final class LiveImport {
     }
 
     private void apply(Config config) throws IOException {
+        // Only the last prefix selects the release, which has its own list of layers.
+        for (String prefix : resource.prefixes()) {
+            if (!config.prefixes().contains(prefix.endsWith("/") ? prefix : prefix + "/")) {
+                throw new IllegalArgumentException(
+                        "it lacks the layer " + prefix + "; name all prefixes in `holdfast config release create`");
+            }
+        }
         ImportedProperties next = ImportedProperties.of(resource.toString(), config);
         if (live != null) {
             imports.refresh(source, next);

@@ -53,7 +53,7 @@ final class Refresh {
             Prepared before = new Prepared(old, new LinkedHashMap<>(), LogLevels.of(withOld.environment()));
             Prepared after = new Prepared(next, new LinkedHashMap<>(), LogLevels.of(withNext.environment()));
             for (PropertiesBean bean : touched) {
-                if (bean.canBeRebuilt() && works(() -> before.instances().put(bean, withOld.build(bean)))) {
+                if (works(() -> before.instances().put(bean, withOld.build(bean)))) {
                     after.instances().put(bean, withNext.build(bean));
                 }
             }
@@ -66,6 +66,10 @@ final class Refresh {
             LOG.info("Applied " + next.config() + ", with " + changed.all().size() + " changed properties");
             warnOfStaleBeans(touched, after.instances().keySet(), values);
         } catch (RuntimeException e) {
+            // A setter may have written to a static field.
+            try (Rehearsal again = new Rehearsal(context, old)) {
+                touched.forEach(bean -> works(() -> again.build(bean)));
+            }
             throw explained(e);
         }
     }
@@ -96,7 +100,7 @@ final class Refresh {
     private void move(Prepared from, Prepared to) {
         context.getEnvironment().getPropertySources().replace(old.getName(), to.source());
         to.instances().forEach((bean, instance) -> {
-            if (bean.isRunning() && !bean.isImmutable()) {
+            if (bean.isRunning() && bean.canBeUpdated()) {
                 bean.update(from.instances().get(bean), instance, changed);
                 // Spring Cloud does this for all of them.
                 if (!HAS_CLOUD) {
@@ -130,7 +134,7 @@ final class Refresh {
     private void warnOfStaleBeans(List<PropertiesBean> touched, Set<PropertiesBean> rebuilt, List<ValueCheck> values) {
         Set<String> stale = new TreeSet<>();
         touched.stream()
-                .filter(bean -> bean.isImmutable() || !rebuilt.contains(bean))
+                .filter(bean -> !bean.canBeUpdated() || bean.isOfSpring() || !rebuilt.contains(bean))
                 .forEach(bean -> stale.add(bean.name()));
         values.forEach(value -> stale.add(value.bean()));
         // A bean of a scope is created again, and only its proxy is a singleton.

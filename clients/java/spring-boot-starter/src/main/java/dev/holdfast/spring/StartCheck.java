@@ -9,10 +9,14 @@ import org.springframework.beans.factory.config.ConfigurableListableBeanFactory;
 import org.springframework.util.ClassUtils;
 
 /** Stops the start if the application could not take its locks. Otherwise that would show only when a job is due. */
-record StartCheck(ConfigurableListableBeanFactory beans, Holdfast holdfast) implements SmartInitializingSingleton {
+record StartCheck(ConfigurableListableBeanFactory beans, Holdfast holdfast, boolean asksCluster)
+        implements SmartInitializingSingleton {
     @Override
     public void afterSingletonsInstantiated() {
         List<String> locks = beans.containsBean("holdfastLockProvider") ? SchedulerLocks.names(beans) : List.of();
+        if (!asksCluster) {
+            return;
+        }
         List<String> roles = ClassUtils.isPresent(
                         "org.springframework.integration.leader.Candidate", StartCheck.class.getClassLoader())
                 ? beans.getBeanProvider(HoldfastLeaderInitiator.class).stream()

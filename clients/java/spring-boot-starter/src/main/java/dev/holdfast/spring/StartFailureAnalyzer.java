@@ -13,12 +13,13 @@ final class StartFailureAnalyzer extends AbstractFailureAnalyzer<HoldfastStartEx
             case "config-unusable" ->
                 "Import the config, and roll out a release if holdfast.config.released is set. "
                         + "With spring.config.import=optional:holdfast:PREFIX, the application also starts without.";
-            case "forbidden" -> "Give the application's credential that right.";
+            case "forbidden" ->
+                "Give the application's credential the missing right, or connect in the way that the description asks for.";
             case "unauthenticated" -> "Mount the cluster's volume, or set holdfast.token-file or a client certificate.";
             case "namespace-not-found" -> "Create the namespace, or correct holdfast.namespace.";
             case "unavailable" -> "Check holdfast.endpoint and holdfast.ca-file, and that the cluster runs.";
             default ->
-                "Correct the setting. Each is a property below \"holdfast\", such as holdfast.endpoint, or a variable.";
+                "Correct what the description names. Each setting is a property below \"holdfast\", such as holdfast.endpoint, or a variable.";
         };
         return new FailureAnalysis(cause.getMessage(), action, cause);
     }

@@ -9,6 +9,8 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import dev.holdfast.Applied;
 import dev.holdfast.Holdfast;
 import dev.holdfast.HoldfastException;
+import dev.holdfast.LiveConfig;
+import dev.holdfast.LiveOptions;
 import dev.holdfast.ReadOptions;
 import dev.holdfast.RevisionMismatchException;
 import dev.holdfast.Session;
@@ -19,6 +21,8 @@ import dev.holdfast.Watch;
 import dev.holdfast.WatchEvent;
 import dev.holdfast.WriteOptions;
 import dev.holdfast.junit.HoldfastExtension;
+import dev.holdfast.junit.HoldfastServer;
+import java.nio.file.Path;
 import java.time.Duration;
 import java.util.List;
 import java.util.Optional;
@@ -27,6 +31,7 @@ import java.util.concurrent.Future;
 import java.util.stream.IntStream;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.extension.ExtendWith;
+import org.junit.jupiter.api.io.TempDir;
 
 /** The API for config keys and watches. */
 @ExtendWith(HoldfastExtension.class)
@@ -102,6 +107,41 @@ class KeysTest {
                 ((HoldfastException) assertThrows(ExecutionException.class, waiting::get)
                                 .getCause())
                         .code());
+    }
+
+    @Test
+    void aCacheIsOnlyForItsEndpoints(HoldfastServer server, @TempDir Path directory) throws Exception {
+        LiveOptions cached = LiveOptions.defaults().cacheFile(directory.resolve("cache"));
+        server.client().put("cached/key", "of the first cluster");
+        server.client().liveConfig(List.of("cached/"), cached).close();
+        try (Relay other = new Relay(server);
+                Holdfast client = Holdfast.builder()
+                        .endpoints(other.endpoint())
+                        .namespace(server.namespace())
+                        .timeout(Duration.ofSeconds(1))
+                        .connect()) {
+            other.cut();
+            assertEquals(
+                    "unavailable",
+                    assertThrows(HoldfastException.class, () -> client.liveConfig(List.of("cached/"), cached))
+                            .code());
+        }
+    }
+
+    @Test
+    void aLiveConfigSaysWhyItCannotBeFollowed(HoldfastServer server) throws Exception {
+        Cli cli = new Cli(server);
+        server.client().put("gone/key", "value");
+        cli.run("config", "release", "create", "gone/");
+        cli.run("config", "release", "rollout", "gone/");
+        try (LiveConfig config = server.client()
+                .liveConfig(List.of("gone/"), LiveOptions.defaults().released())) {
+            cli.run("config", "release", "rm", "gone/", "*");
+            Eventually.await("the error", () -> config.followError().orElse("").contains("no release"));
+            cli.run("config", "release", "create", "gone/");
+            cli.run("config", "release", "rollout", "gone/");
+            Eventually.await("its end", () -> config.followError().isEmpty());
+        }
     }
 
     @Test

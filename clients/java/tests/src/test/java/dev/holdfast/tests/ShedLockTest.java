@@ -156,6 +156,25 @@ class ShedLockTest {
     }
 
     @Test
+    void aLockWhoseReleaseFailsInAnOutageIsFreedAfterIt() throws Exception {
+        try (Relay relay = new Relay(server);
+                Holdfast holdfast = Holdfast.builder()
+                        .endpoints(relay.endpoint())
+                        .namespace(server.namespace())
+                        .timeout(Duration.ofSeconds(2))
+                        .connect()) {
+            SimpleLock lock = new HoldfastLockProvider(holdfast)
+                    .lock(job("finished", Duration.ofHours(1)))
+                    .orElseThrow();
+            relay.cut();
+            lock.unlock();
+            assertFalse(isFree("finished"));
+            relay.heal();
+            Eventually.await("the release", () -> isFree("finished"));
+        }
+    }
+
+    @Test
     void anOutageThrows() throws IOException {
         try (Relay relay = new Relay(server);
                 Holdfast holdfast = Holdfast.builder()

@@ -18,6 +18,7 @@ import java.time.Duration;
 import java.util.Arrays;
 import java.util.List;
 import java.util.Map;
+import java.util.Optional;
 import java.util.TreeMap;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.stream.Stream;
@@ -26,6 +27,7 @@ import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.extension.ExtendWith;
 import org.junit.jupiter.api.io.TempDir;
 import org.springframework.beans.factory.annotation.Value;
+import org.springframework.boot.SpringApplication;
 import org.springframework.boot.availability.AvailabilityChangeEvent;
 import org.springframework.boot.availability.ReadinessState;
 import org.springframework.boot.context.properties.ConfigurationProperties;
@@ -176,6 +178,9 @@ class SpringConfigTest {
                             && Map.of("y", "2").equals(shop.getRoutes()));
             assertEquals(80, shop.getPort());
 
+            holdfast.put("keys/shop.port", "81");
+            Eventually.await("another spelling", () -> shop.getPort() == 81);
+
             holdfast.put("keys/logging/level/org.example", "trace");
             Eventually.await(
                     "the level",
@@ -251,6 +256,61 @@ class SpringConfigTest {
         }
     }
 
+    /** Its setters are not the inverses of its getters. */
+    @ConfigurationProperties("odd")
+    public static class Odd {
+        static volatile int shared;
+        private volatile long millis = 1;
+        private volatile String name;
+
+        public long getSeconds() {
+            return millis;
+        }
+
+        public void setSeconds(long seconds) {
+            millis = seconds * 1_000;
+        }
+
+        public Optional<String> getName() {
+            return Optional.ofNullable(name);
+        }
+
+        public void setName(String name) {
+            this.name = name;
+        }
+
+        public void setShared(int value) {
+            shared = value;
+        }
+    }
+
+    @ConfigurationProperties("owner")
+    public static class Owner implements AutoCloseable {
+        public void setSize(int size) {}
+
+        @Override
+        public void close() {}
+    }
+
+    @Test
+    void settersRunOnceAndABeanThatOwnsSomethingIsChecked() throws Exception {
+        holdfast.put("odd/odd/shared", "1");
+        try (ConfigurableApplicationContext context =
+                Application.with(Odd.class, Owner.class).run("--spring.config.import=holdfast:odd/")) {
+            Odd odd = context.getBean(Odd.class);
+            holdfast.txn(Txn.when().then(Txn.Op.put("odd/odd/seconds", "2"), Txn.Op.put("odd/odd/name", "a")));
+            Eventually.await(
+                    "the update",
+                    () -> odd.getSeconds() == 2_000 && odd.getName().isPresent());
+            holdfast.txn(Txn.when().then(Txn.Op.delete("odd/odd/seconds"), Txn.Op.delete("odd/odd/name")));
+            Eventually.await(
+                    "the removal", () -> odd.getSeconds() == 1 && odd.getName().isEmpty());
+            holdfast.txn(Txn.when().then(Txn.Op.put("odd/odd/shared", "2"), Txn.Op.put("odd/owner/size", "many")));
+            Eventually.await("the rejection", () -> status("odd/").contains("owner.size"));
+            assertEquals(1, Odd.shared);
+        }
+    }
+
     @Test
     void aWorkerPassesAReleaseAndAStartThatFailsForAnotherReasonDoesNotWithdrawIt() throws Exception {
         holdfast.put("worker/shop/port", "80");
@@ -317,6 +377,19 @@ class SpringConfigTest {
                 assertNull(context.getEnvironment().getProperty("shop.routes.new"));
                 holdfast.delete("bad/" + mistake.get(0));
             }
+        }
+    }
+
+    @Test
+    void anApplicationThatRunsAgainFollowsItsConfigAgain() throws Exception {
+        holdfast.put("again/shop/port", "80");
+        SpringApplication application = Application.with(Shop.Enabled.class).build();
+        try (ConfigurableApplicationContext first = application.run("--spring.config.import=holdfast:again/")) {
+            application.setEnvironment(first.getEnvironment());
+        }
+        try (ConfigurableApplicationContext second = application.run("--spring.config.import=holdfast:again/")) {
+            holdfast.put("again/shop/port", "81");
+            Eventually.await("the change", () -> second.getBean(Shop.class).getPort() == 81);
         }
     }
 

@@ -2,6 +2,7 @@ package dev.holdfast.tests;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertSame;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
@@ -32,6 +33,8 @@ import org.springframework.context.ApplicationContext;
 import org.springframework.context.ConfigurableApplicationContext;
 import org.springframework.context.annotation.Bean;
 import org.springframework.context.event.EventListener;
+import org.springframework.core.task.SyncTaskExecutor;
+import org.springframework.core.task.TaskExecutor;
 import org.springframework.integration.leader.Context;
 import org.springframework.integration.leader.DefaultCandidate;
 import org.springframework.integration.leader.event.OnGrantedEvent;
@@ -230,6 +233,52 @@ class SpringLocksTest {
                 Application.with(OwnScheduler.class).run()) {
             assertTrue(
                     Eventually.get(context.getBean(OwnScheduler.class).thread).startsWith("ownScheduler"));
+        }
+    }
+
+    @Test
+    void theApplicationsOnlyExecutorStaysItsDefault() {
+        try (ConfigurableApplicationContext context =
+                Application.with(OwnExecutor.class).run()) {
+            assertSame(context.getBean("mailPool"), context.getBean(TaskExecutor.class));
+        }
+    }
+
+    static class OwnExecutor {
+        @Bean
+        static TaskExecutor mailPool() {
+            return new SyncTaskExecutor();
+        }
+    }
+
+    @Test
+    void aListenerThatEndsTheProcessAfterALossDoesNotHoldUpTheShutdown() throws Exception {
+        Map<String, String> variables = Map.of("HOLDFAST_LEADER_ROLE", "exiting", "HOLDFAST_LOCK_TTL", "3s");
+        try (Child child =
+                new Child(server, variables, Exiting.class, "-Dspring.lifecycle.timeout-per-shutdown-phase=1h")) {
+            child.expect("granted");
+            cli.run(
+                    "session",
+                    "end",
+                    cli.get("~/elections/exiting").at("/leader/session").asText());
+            child.expect("exited");
+        }
+    }
+
+    static final class Exiting {
+        public static void main(String[] arguments) throws IOException {
+            Application.with(Exiting.class).run();
+            Child.readLine();
+        }
+
+        @EventListener(OnGrantedEvent.class)
+        void granted() {
+            Child.emit("granted");
+        }
+
+        @EventListener(OnRevokedEvent.class)
+        void revoked() {
+            System.exit(1);
         }
     }
 

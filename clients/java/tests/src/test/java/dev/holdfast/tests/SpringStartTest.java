@@ -9,6 +9,7 @@ import dev.holdfast.junit.HoldfastServer;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.Map;
+import net.javacrumbs.shedlock.spring.annotation.SchedulerLock;
 import org.junit.jupiter.api.Tag;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.extension.ExtendWith;
@@ -41,6 +42,33 @@ class SpringStartTest {
         expectFailure("namespace-not-found", "--holdfast.namespace=absent");
         expectFailure("holdfast.lock-ttl is 15 ms", "--holdfast.lock-ttl=15");
         expectFailure("invalid-name", "--holdfast.leader-role=" + "x".repeat(300));
+    }
+
+    @Test
+    void aJobThatCannotBeLockedStopsTheStart() {
+        assertTrue(Application.failure(Application.with(FinalJob.class)).contains("without its lock"));
+        assertTrue(Application.failure(Application.with(DailyJob.class)).contains("lockAtLeastFor is longer"));
+    }
+
+    static class FinalJob {
+        @SchedulerLock(name = "final")
+        public final void run() {}
+    }
+
+    static class DailyJob {
+        @SchedulerLock(name = "daily", lockAtLeastFor = "23h")
+        public void run() {}
+    }
+
+    @Test
+    void aReleaseWithoutALayerOfTheImportStopsTheStart() throws Exception {
+        server.client().put("top/key", "value");
+        new Cli(server).run("config", "release", "create", "top/");
+        new Cli(server).run("config", "release", "rollout", "top/");
+        expectFailure(
+                "lacks the layer base/",
+                "--spring.config.import=holdfast:base/;top/",
+                "--holdfast.config.released=true");
     }
 
     @Test
@@ -124,7 +152,7 @@ class SpringStartTest {
     @Test
     void aDisabledStarterNeedsNoCluster() {
         String[] arguments = {
-            "--holdfast.enabled=false", "--holdfast.endpoint=", "--spring.config.import=holdfast:absent/"
+            "--holdfast.enabled=off", "--holdfast.endpoint=", "--spring.config.import=holdfast:absent/"
         };
         try (ConfigurableApplicationContext context = Application.with().run(arguments)) {
             assertEquals(Map.of(), context.getBeansOfType(Holdfast.class));
