@@ -79,6 +79,12 @@ public final class LiveConfig implements AutoCloseable {
         return inbox.followerFailure().map(Failure::toString);
     }
 
+    /** Logs a warning, and shows it in the cluster's status of this consumer. It rejects nothing. */
+    public void warn(String message) {
+        Threads.warn(message);
+        reporter.unhealthy(message, false);
+    }
+
     /** Declares that the program has started with the first config. It is needed only with {@link LiveOptions#confirmLater}. */
     public void confirm() {
         if (!isConfirmed.getAndSet(true) && !isClosed.get()) {

@@ -2,81 +2,114 @@ package dev.holdfast.spring;
 
 import java.lang.reflect.Field;
 import java.lang.reflect.Modifier;
-import java.time.Duration;
 import java.util.Arrays;
 import java.util.Collection;
+import java.util.Collections;
+import java.util.IdentityHashMap;
+import java.util.List;
 import java.util.Map;
 import java.util.Objects;
-import java.util.Optional;
-import org.springframework.beans.BeanUtils;
-import org.springframework.boot.context.properties.source.ConfigurationPropertyName;
+import java.util.Set;
+import java.util.concurrent.Executor;
+import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.concurrent.atomic.AtomicInteger;
+import java.util.concurrent.atomic.AtomicLong;
+import java.util.concurrent.atomic.AtomicReference;
+import org.springframework.context.ApplicationContext;
+import org.springframework.core.env.Environment;
 import org.springframework.util.ReflectionUtils;
 
 /**
- * Gives a running bean the data in which two new instances differ, one built with the old config and one with the new. Unlike
- * binding the bean again, this also removes a value. It uses fields, because a setter need not be the inverse of its getter.
+ * Gives a running bean the fields in which two new instances differ, one built with the old config and one with the new.
+ *
+ * <p>Binding the bean again would not remove a value, and would empty its lists under their readers. Its getters and setters
+ * would not do either, because a setter need not be the inverse of its getter.
  */
 final class FieldCopy {
-    private FieldCopy() {}
+    private final Set<Object> visited = Collections.newSetFromMap(new IdentityHashMap<>());
 
-    static void copy(
-            Object before, Object after, Object running, ConfigurationPropertyName name, ChangedNames changed) {
-        ReflectionUtils.doWithFields(
-                after.getClass(),
-                field -> copyField(
-                        field, before, after, running, name.append(ChangedNames.parse(field.getName())), changed),
-                field -> !Modifier.isStatic(field.getModifiers())
-                        && field.getDeclaringClass().isInstance(running)
-                        && field.trySetAccessible());
+    void copy(Object before, Object after, Object running) {
+        if (visited.add(running)) {
+            ReflectionUtils.doWithFields(
+                    after.getClass(),
+                    field -> copyField(field, field.get(before), field.get(after), running),
+                    field -> !Modifier.isStatic(field.getModifiers())
+                            && field.getDeclaringClass().isInstance(running)
+                            && field.trySetAccessible());
+        }
     }
 
-    @SuppressWarnings("unchecked")
-    private static void copyField(
-            Field field,
-            Object before,
-            Object after,
-            Object running,
-            ConfigurationPropertyName name,
-            ChangedNames changed)
-            throws IllegalAccessException {
-        Object old = field.get(before);
-        Object next = field.get(after);
+    private void copyField(Field field, Object old, Object next, Object running) throws IllegalAccessException {
         Object target = field.get(running);
-        if (Objects.deepEquals(old, next)) {
+        // What the new instance owns ends with it.
+        if (Objects.deepEquals(content(old), content(next))
+                || next instanceof AutoCloseable
+                || next instanceof Executor
+                || next instanceof ApplicationContext
+                || next instanceof Environment) {
             return;
         }
-        boolean isNested = !isData(next) && old != null && target != null && old.getClass() == next.getClass();
-        if (isNested && isMutable(next.getClass())) {
-            // Other beans may have kept a reference to it. One whose name has not changed may be no config at all.
-            if (changed.touch(name)) {
-                copy(old, next, target, name, changed);
-            }
+        if (old != null
+                && next != null
+                && target != null
+                && old.getClass() == next.getClass()
+                && isBoundInPlace(next)) {
+            copy(old, next, target);
         } else if (!Modifier.isFinal(field.getModifiers())) {
-            if (isData(next) || changed.touch(name)) {
-                field.set(running, next);
-            }
-        } else if (target instanceof Map<?, ?> map && next instanceof Map<?, ?> entries) {
-            ((Map<Object, Object>) map).putAll(entries);
-            map.keySet().retainAll(entries.keySet());
-        } else if (target instanceof Collection<?> collection && next instanceof Collection<?> items) {
-            collection.clear();
-            ((Collection<Object>) collection).addAll(items);
+            field.set(running, next);
+        } else {
+            refill(target, next);
         }
     }
 
-    private static boolean isData(Object value) {
-        return value == null
-                || value instanceof Map
-                || value instanceof Collection
-                || value instanceof Optional
-                || value instanceof Record
-                || value instanceof Duration
-                || BeanUtils.isSimpleProperty(value.getClass());
+    /** These classes compare by identity. */
+    private static Object content(Object value) {
+        if (value instanceof AtomicReference<?> reference) {
+            return reference.get();
+        }
+        return value instanceof AtomicInteger || value instanceof AtomicLong || value instanceof AtomicBoolean
+                ? value.toString()
+                : value;
     }
 
-    /** Spring Boot binds an object with a constructor without parameters in place, and replaces any other. */
-    private static boolean isMutable(Class<?> type) {
-        return !type.getModule().isNamed()
-                && Arrays.stream(type.getDeclaredConstructors()).anyMatch(it -> it.getParameterCount() == 0);
+    /** Spring Boot fills such an object instead of replacing it, so other beans may have kept a reference to it. */
+    private static boolean isBoundInPlace(Object value) {
+        Class<?> type = value.getClass();
+        return !(type.getModule().isNamed()
+                        || value instanceof Map
+                        || value instanceof Collection
+                        || value instanceof Enum)
+                && Arrays.stream(type.getDeclaredConstructors())
+                        .anyMatch(constructor -> constructor.getParameterCount() == 0);
+    }
+
+    /** It adds before it removes, so that an entry of both configs is never missing. */
+    @SuppressWarnings("unchecked")
+    private static void refill(Object target, Object next) {
+        if (target instanceof Map<?, ?> map && next instanceof Map<?, ?> entries) {
+            ((Map<Object, Object>) map).putAll(entries);
+            map.keySet().retainAll(entries.keySet());
+        } else if (target instanceof List<?> list && next instanceof List<?> items) {
+            int oldSize = list.size();
+            ((List<Object>) list).addAll(items);
+            list.subList(0, oldSize).clear();
+        } else if (target instanceof Collection<?> collection && next instanceof Collection<?> items) {
+            ((Collection<Object>) collection).addAll(items);
+            collection.retainAll(items);
+        } else if (target instanceof AtomicReference<?> reference && next instanceof AtomicReference<?> value) {
+            ((AtomicReference<Object>) reference).set(value.get());
+        } else {
+            setAtomic(target, next);
+        }
+    }
+
+    private static void setAtomic(Object target, Object next) {
+        if (target instanceof AtomicInteger number && next instanceof AtomicInteger value) {
+            number.set(value.get());
+        } else if (target instanceof AtomicLong number && next instanceof AtomicLong value) {
+            number.set(value.get());
+        } else if (target instanceof AtomicBoolean flag && next instanceof AtomicBoolean value) {
+            flag.set(value.get());
+        }
     }
 }

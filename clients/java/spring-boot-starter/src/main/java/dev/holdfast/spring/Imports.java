@@ -2,11 +2,13 @@ package dev.holdfast.spring;
 
 import java.util.List;
 import java.util.Objects;
+import java.util.Set;
 import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.stream.Stream;
 import org.springframework.beans.TypeMismatchException;
 import org.springframework.boot.SpringApplication;
 import org.springframework.boot.availability.ApplicationAvailability;
+import org.springframework.boot.availability.LivenessState;
 import org.springframework.boot.availability.ReadinessState;
 import org.springframework.boot.context.event.ApplicationEnvironmentPreparedEvent;
 import org.springframework.boot.context.event.ApplicationFailedEvent;
@@ -123,9 +125,12 @@ final class Imports implements ApplicationListener<ApplicationEvent>, Ordered {
         if (availability != null && availability.getState(ReadinessState.class) == ReadinessState.REFUSING_TRAFFIC) {
             throw new IllegalStateException("the application is not ready");
         }
+        if (availability != null && availability.getState(LivenessState.class) == LivenessState.BROKEN) {
+            throw new IllegalStateException("the application is broken");
+        }
     }
 
-    synchronized void refresh(ImportedProperties old, ImportedProperties next) {
-        new Refresh(context, old, next).run();
+    synchronized Set<String> refresh(ImportedProperties old, ImportedProperties next) {
+        return new Refresh(context, old, next).run();
     }
 }

@@ -9,6 +9,7 @@ import java.io.IOException;
 import java.net.URLEncoder;
 import java.nio.charset.StandardCharsets;
 import java.nio.file.Path;
+import java.util.Set;
 
 /** The live config behind one import. It has a client of its own, because it exists before all beans and outlives a failed start. */
 final class LiveImport {
@@ -66,7 +67,10 @@ final class LiveImport {
         }
         ImportedProperties next = ImportedProperties.of(resource.toString(), config);
         if (live != null) {
-            imports.refresh(source, next);
+            Set<String> stale = imports.refresh(source, next);
+            if (!stale.isEmpty()) {
+                live.warn("needs a restart, because these beans may keep old values: " + String.join(", ", stale));
+            }
         }
         source = next;
     }

@@ -5,6 +5,8 @@ import java.util.List;
 import java.util.Objects;
 import org.springframework.aop.framework.AopProxyUtils;
 import org.springframework.aop.scope.ScopedProxyUtils;
+import org.springframework.beans.factory.DisposableBean;
+import org.springframework.beans.factory.InitializingBean;
 import org.springframework.beans.factory.config.BeanDefinition;
 import org.springframework.beans.factory.config.ConfigurableListableBeanFactory;
 import org.springframework.beans.factory.support.AbstractBeanDefinition;
@@ -15,6 +17,7 @@ import org.springframework.boot.context.properties.bind.BindMethod;
 import org.springframework.boot.context.properties.bind.Bindable;
 import org.springframework.boot.context.properties.bind.Binder;
 import org.springframework.boot.context.properties.source.ConfigurationPropertyName;
+import org.springframework.context.annotation.CommonAnnotationBeanPostProcessor;
 import org.springframework.context.support.GenericApplicationContext;
 import org.springframework.util.ClassUtils;
 
@@ -92,15 +95,23 @@ final class PropertiesBean {
         return scratch.getBean(name);
     }
 
-    void update(Object before, Object after, ChangedNames changed) {
-        FieldCopy.copy(before, after, running(), prefix, changed);
-    }
-
-    /** Binds the running bean and runs its life cycle methods again, as Spring Cloud does. That renews what is not plain data. */
-    void initializeAgain() {
+    /** Its life cycle methods run again, so that it can renew what it has built from its properties. */
+    void update(Object before, Object after) {
         Object running = running();
-        beans.destroyBean(running);
-        beans.initializeBean(running, name);
+        CommonAnnotationBeanPostProcessor lifeCycle = new CommonAnnotationBeanPostProcessor();
+        lifeCycle.postProcessBeforeDestruction(running, name);
+        try {
+            if (running instanceof DisposableBean disposable) {
+                disposable.destroy();
+            }
+            new FieldCopy().copy(before, after, running);
+            lifeCycle.postProcessBeforeInitialization(running, name);
+            if (running instanceof InitializingBean initializing) {
+                initializing.afterPropertiesSet();
+            }
+        } catch (Exception e) {
+            throw new IllegalStateException("cannot update the bean '" + name + "'", e);
+        }
     }
 
     private Object running() {

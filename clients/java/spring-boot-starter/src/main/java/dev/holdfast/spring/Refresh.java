@@ -41,10 +41,11 @@ final class Refresh {
         changed = new ChangedNames(old, next, Rehearsal.environmentWith(context.getEnvironment(), next));
     }
 
-    void run() {
+    /** Returns the beans that may keep old values until the next start. */
+    Set<String> run() {
         if (changed.all().isEmpty()) {
             context.getEnvironment().getPropertySources().replace(old.getName(), next);
-            return;
+            return Set.of();
         }
         List<PropertiesBean> touched = PropertiesBean.touchedBy(changed, context.getBeanFactory());
         List<ValueCheck> values = ValueCheck.touchedBy(changed, context.getBeanFactory());
@@ -64,7 +65,7 @@ final class Refresh {
             }
             moveOrReturn(before, after);
             LOG.info("Applied " + next.config() + ", with " + changed.all().size() + " changed properties");
-            warnOfStaleBeans(touched, after.instances().keySet(), values);
+            return staleBeans(touched, after.instances().keySet(), values);
         } catch (RuntimeException e) {
             // A setter may have written to a static field.
             try (Rehearsal again = new Rehearsal(context, old)) {
@@ -101,11 +102,7 @@ final class Refresh {
         context.getEnvironment().getPropertySources().replace(old.getName(), to.source());
         to.instances().forEach((bean, instance) -> {
             if (bean.isRunning() && bean.canBeUpdated()) {
-                bean.update(from.instances().get(bean), instance, changed);
-                // Spring Cloud does this for all of them.
-                if (!HAS_CLOUD) {
-                    bean.initializeAgain();
-                }
+                bean.update(from.instances().get(bean), instance);
             }
         });
         to.levels().replace(from.levels(), context);
@@ -131,7 +128,7 @@ final class Refresh {
                 : new IllegalArgumentException(named.getMessage() + ": " + root.getMessage(), error);
     }
 
-    private void warnOfStaleBeans(List<PropertiesBean> touched, Set<PropertiesBean> rebuilt, List<ValueCheck> values) {
+    private Set<String> staleBeans(List<PropertiesBean> touched, Set<PropertiesBean> rebuilt, List<ValueCheck> values) {
         Set<String> stale = new TreeSet<>();
         touched.stream()
                 .filter(bean -> !bean.canBeUpdated() || bean.isOfSpring() || !rebuilt.contains(bean))
@@ -140,8 +137,6 @@ final class Refresh {
         // A bean of a scope is created again, and only its proxy is a singleton.
         stale.removeIf(name -> !context.getBeanFactory().containsSingleton(name)
                 || context.containsBeanDefinition(ScopedProxyUtils.getTargetBeanName(name)));
-        if (!stale.isEmpty()) {
-            LOG.warn("The beans " + stale + " may keep old values until the next start");
-        }
+        return stale;
     }
 }

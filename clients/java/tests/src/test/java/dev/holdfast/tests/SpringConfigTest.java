@@ -15,12 +15,15 @@ import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
+import java.time.Instant;
 import java.util.Arrays;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
 import java.util.TreeMap;
 import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.CopyOnWriteArrayList;
+import java.util.concurrent.atomic.AtomicLong;
 import java.util.stream.Stream;
 import org.junit.jupiter.api.Tag;
 import org.junit.jupiter.api.Test;
@@ -181,6 +184,9 @@ class SpringConfigTest {
             holdfast.put("keys/shop.port", "81");
             Eventually.await("another spelling", () -> shop.getPort() == 81);
 
+            holdfast.put("keys/limits/timeout", "1s");
+            Eventually.await("a notice about the record", () -> status("keys/").contains("needs a restart"));
+
             holdfast.put("keys/logging/level/org.example", "trace");
             Eventually.await(
                     "the level",
@@ -260,15 +266,20 @@ class SpringConfigTest {
     @ConfigurationProperties("odd")
     public static class Odd {
         static volatile int shared;
-        private volatile long millis = 1;
+        private final List<String> denied = new CopyOnWriteArrayList<>();
+        private final AtomicLong millis = new AtomicLong(1);
         private volatile String name;
 
+        public List<String> getDenied() {
+            return denied;
+        }
+
         public long getSeconds() {
-            return millis;
+            return millis.get();
         }
 
         public void setSeconds(long seconds) {
-            millis = seconds * 1_000;
+            millis.set(seconds * 1_000);
         }
 
         public Optional<String> getName() {
@@ -308,6 +319,25 @@ class SpringConfigTest {
             holdfast.txn(Txn.when().then(Txn.Op.put("odd/odd/shared", "2"), Txn.Op.put("odd/owner/size", "many")));
             Eventually.await("the rejection", () -> status("odd/").contains("owner.size"));
             assertEquals(1, Odd.shared);
+        }
+    }
+
+    @Test
+    void anEntryOfBothConfigsIsNeverMissingFromAList() throws Exception {
+        holdfast.put("lists/odd/denied", "always");
+        String[] arguments = {
+            "--spring.config.import=holdfast:lists/", "--spring.cloud.refresh.never-refreshable=" + Odd.class.getName()
+        };
+        try (ConfigurableApplicationContext context =
+                Application.with(Odd.class).run(arguments)) {
+            List<String> denied = context.getBean(Odd.class).getDenied();
+            for (int round = 0; round < 40; round++) {
+                holdfast.put("lists/odd/denied", round + ",always");
+                Instant end = Instant.now().plus(Eventually.TIMEOUT);
+                while (!List.of("" + round, "always").equals(List.copyOf(denied))) {
+                    assertTrue(denied.contains("always") && Instant.now().isBefore(end));
+                }
+            }
         }
     }
 
@@ -421,7 +451,9 @@ class SpringConfigTest {
 
         holdfast.put("start/shop/port", "eighty");
         release("start/", "--step=canary=true", "--pause=1h");
-        assertThrows(RuntimeException.class, () -> start("start/", canary));
+        assertThrows(
+                RuntimeException.class,
+                () -> start("start/", canary[0], canary[1], "--spring.main.lazy-initialization=true"));
         Eventually.await(
                 "the withdrawal",
                 () -> cli.run("config", "release", "history", "start/").contains("withdr"));
