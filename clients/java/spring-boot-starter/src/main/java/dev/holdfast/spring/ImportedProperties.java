@@ -39,8 +39,8 @@ final class ImportedProperties extends MapPropertySource implements OriginLookup
 
     /**
      * Holdfast merges layers by their keys. Spring also takes {@code a.b} and {@code a/b}, or {@code max-size} and
-     * {@code maxSize}, for the same property, and replaces a list whole. So a later layer wins by those rules too. Within a layer, the spelling that was
-     * written last wins.
+     * {@code maxSize}, for the same property, and replaces a list whole. So a later layer wins by those rules too.
+     * Within a layer, the spelling that was written last wins.
      */
     static ImportedProperties of(String name, Config config) throws IOException {
         Map<String, Object> values = new LinkedHashMap<>();

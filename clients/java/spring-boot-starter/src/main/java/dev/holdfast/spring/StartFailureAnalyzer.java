@@ -19,7 +19,7 @@ final class StartFailureAnalyzer extends AbstractFailureAnalyzer<HoldfastStartEx
             case "namespace-not-found" -> "Create the namespace, or correct holdfast.namespace.";
             case "unavailable" -> "Check holdfast.endpoint and holdfast.ca-file, and that the cluster runs.";
             default ->
-                "Correct what the description names. Each setting is a property below \"holdfast\", such as holdfast.endpoint, or a variable.";
+                "Correct what the description names. Each setting is a property, such as holdfast.endpoint, or a variable.";
         };
         return new FailureAnalysis(cause.getMessage(), action, cause);
     }
