@@ -5,6 +5,7 @@ use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use holdfast_api::client::ClientError;
 use holdfast_api::header;
 use holdfast_tests::harness::{Cluster, Polled, Shell, poll};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -144,7 +145,14 @@ async fn interrupt(victim: Victim, step: usize) -> Result<bool> {
     check_value(&new, "kept", "yes").await?;
     new.keepalive(held.session()).await?;
     primary.wait_leader().await?;
-    rejected(put(&impatient(&old), "kept", "no").await, "cluster-retired")?;
+    // The deadline can cut off the last retry, which then has no response to check.
+    let write = poll("a response of the old primary", TIMEOUT, async || {
+        match put(&impatient(&old), "kept", "no").await {
+            Err(error @ ClientError::OutcomeUnknown { .. }) => Polled::NotYet(error.to_string()),
+            responded => Polled::Ready(responded),
+        }
+    });
+    rejected(write.await?, "cluster-retired")?;
 
     done.send_replace(true);
     let [at_old, at_new] = observers;
