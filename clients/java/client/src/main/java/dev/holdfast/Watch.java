@@ -14,8 +14,9 @@ public final class Watch implements AutoCloseable {
     private final Thread thread;
     private final Runnable closer = this::close;
 
-    /** The stream reads no further until the program has taken this. */
     private WatchEvent pending;
+    /** After an event, the stream reads no further, and does not reconnect, until the program asks for the next. */
+    private boolean isWanted;
 
     private Failure failure;
 
@@ -41,15 +42,23 @@ public final class Watch implements AutoCloseable {
     public synchronized Optional<WatchEvent> poll(Duration timeout) throws InterruptedException {
         long until = Clock.now() + Clock.nanos(timeout);
         while (pending == null && failure == null && Clock.now() < until) {
+            askForNext();
             TimeUnit.NANOSECONDS.timedWait(this, until - Clock.now());
         }
         if (pending == null && failure != null) {
             throw failure.toException();
         }
+        askForNext();
         Optional<WatchEvent> event = Optional.ofNullable(pending);
         pending = null;
-        notifyAll();
         return event;
+    }
+
+    private void askForNext() {
+        if (pending == null && !isWanted) {
+            isWanted = true;
+            notifyAll();
+        }
     }
 
     /** Ends the watch. A thread that waits for an event fails with the code {@code closed}. */
@@ -76,12 +85,11 @@ public final class Watch implements AutoCloseable {
     }
 
     private synchronized void offer(WatchEvent event) throws InterruptedException {
-        while (pending != null) {
+        pending = failure == null ? event : null;
+        isWanted = false;
+        notifyAll();
+        while (!isWanted) {
             wait();
-        }
-        if (failure == null) {
-            pending = event;
-            notifyAll();
         }
     }
 

@@ -15,7 +15,8 @@ import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.concurrent.atomic.AtomicLong;
 import java.util.concurrent.atomic.AtomicReference;
-import org.springframework.context.ApplicationContext;
+import java.util.regex.Pattern;
+import org.springframework.aop.support.AopUtils;
 import org.springframework.core.env.Environment;
 import org.springframework.util.ReflectionUtils;
 
@@ -26,10 +27,14 @@ import org.springframework.util.ReflectionUtils;
  * would not do either, because a setter need not be the inverse of its getter.
  */
 final class FieldCopy {
+    private static final Pattern OF_CONTAINER = Pattern.compile("org\\.springframework\\.(aop|beans|cglib|context)\\.");
+
     private final Set<Object> visited = Collections.newSetFromMap(new IdentityHashMap<>());
 
     void copy(Object before, Object after, Object running) {
-        if (visited.add(running)) {
+        if (running instanceof Map || running instanceof Collection) {
+            refill(running, after);
+        } else if (visited.add(running)) {
             ReflectionUtils.doWithFields(
                     after.getClass(),
                     field -> copyField(field, field.get(before), field.get(after), running),
@@ -41,12 +46,7 @@ final class FieldCopy {
 
     private void copyField(Field field, Object old, Object next, Object running) throws IllegalAccessException {
         Object target = field.get(running);
-        // What the new instance owns ends with it.
-        if (Objects.deepEquals(content(old), content(next))
-                || next instanceof AutoCloseable
-                || next instanceof Executor
-                || next instanceof ApplicationContext
-                || next instanceof Environment) {
+        if (Objects.deepEquals(content(old), content(next)) || isInfrastructure(next)) {
             return;
         }
         if (old != null
@@ -60,6 +60,17 @@ final class FieldCopy {
         } else {
             refill(target, next);
         }
+    }
+
+    /** Such an object is no config. It belongs to the new instance or to its context, and ends with that. */
+    private static boolean isInfrastructure(Object value) {
+        return value instanceof AutoCloseable
+                || value instanceof Executor
+                || value instanceof Thread
+                || AopUtils.isAopProxy(value)
+                || value != null
+                        && OF_CONTAINER.matcher(value.getClass().getName()).lookingAt()
+                || value instanceof Environment;
     }
 
     /** These classes compare by identity. */

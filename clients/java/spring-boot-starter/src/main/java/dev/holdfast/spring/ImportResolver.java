@@ -6,6 +6,7 @@ import org.springframework.boot.context.config.ConfigDataLocation;
 import org.springframework.boot.context.config.ConfigDataLocationResolver;
 import org.springframework.boot.context.config.ConfigDataLocationResolverContext;
 import org.springframework.boot.context.config.Profiles;
+import org.springframework.boot.context.config.StandardConfigDataResource;
 
 /** Resolves locations such as {@code holdfast:base/;shop/}. A comma would start another import. */
 final class ImportResolver implements ConfigDataLocationResolver<ImportResource> {
@@ -36,6 +37,8 @@ final class ImportResolver implements ConfigDataLocationResolver<ImportResource>
                     new IllegalArgumentException(
                             "expected prefixes of keys, as in holdfast:shop/ or holdfast:base/;shop/"));
         }
-        return List.of(new ImportResource(prefixes, location.isOptional()));
+        boolean isOfProfile =
+                context.getParent() instanceof StandardConfigDataResource file && file.getProfile() != null;
+        return List.of(new ImportResource(prefixes, location.isOptional(), isOfProfile));
     }
 }

@@ -7,8 +7,10 @@ import org.springframework.boot.context.config.ConfigDataResource;
 final class ImportResource extends ConfigDataResource {
     private final List<String> prefixes;
     private final boolean allowsEmpty;
+    private final boolean isOfProfile;
 
-    ImportResource(List<String> prefixes, boolean allowsEmpty) {
+    ImportResource(List<String> prefixes, boolean allowsEmpty, boolean isOfProfile) {
+        this.isOfProfile = isOfProfile;
         this.prefixes = prefixes;
         this.allowsEmpty = allowsEmpty;
     }
@@ -19,6 +21,11 @@ final class ImportResource extends ConfigDataResource {
 
     boolean allowsEmpty() {
         return allowsEmpty;
+    }
+
+    /** Returns whether the file of a profile names it. */
+    boolean isOfProfile() {
+        return isOfProfile;
     }
 
     @Override

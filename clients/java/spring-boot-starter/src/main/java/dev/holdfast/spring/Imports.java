@@ -1,5 +1,7 @@
 package dev.holdfast.spring;
 
+import java.util.Comparator;
+import java.util.Iterator;
 import java.util.List;
 import java.util.Objects;
 import java.util.Set;
@@ -94,8 +96,13 @@ final class Imports implements ApplicationListener<ApplicationEvent>, Ordered {
         HoldfastProperties settings =
                 Binder.get(environment).bindOrCreate("holdfast", Bindable.of(HoldfastProperties.class), strict);
         if (settings.enabled()) {
+            // An import of the main file is ahead of the profiles' files, but must not be ahead of their own imports.
+            Iterator<ImportResource> resources = places.stream()
+                    .map(ImportLoader.Place::resource)
+                    .sorted(Comparator.comparing(resource -> !resource.isOfProfile()))
+                    .iterator();
             for (ImportLoader.Place place : places) {
-                LiveImport imported = new LiveImport(place.resource(), settings, this);
+                LiveImport imported = new LiveImport(resources.next(), settings, this);
                 open.add(imported);
                 sources.addBefore(place.getName(), imported.source());
             }

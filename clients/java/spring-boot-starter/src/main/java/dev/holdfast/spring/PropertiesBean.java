@@ -1,12 +1,13 @@
 package dev.holdfast.spring;
 
 import java.util.ArrayList;
+import java.util.Arrays;
 import java.util.List;
 import java.util.Objects;
+import java.util.stream.Stream;
 import org.springframework.aop.framework.AopProxyUtils;
 import org.springframework.aop.scope.ScopedProxyUtils;
 import org.springframework.beans.factory.DisposableBean;
-import org.springframework.beans.factory.InitializingBean;
 import org.springframework.beans.factory.config.BeanDefinition;
 import org.springframework.beans.factory.config.ConfigurableListableBeanFactory;
 import org.springframework.beans.factory.support.AbstractBeanDefinition;
@@ -17,9 +18,11 @@ import org.springframework.boot.context.properties.bind.BindMethod;
 import org.springframework.boot.context.properties.bind.Bindable;
 import org.springframework.boot.context.properties.bind.Binder;
 import org.springframework.boot.context.properties.source.ConfigurationPropertyName;
-import org.springframework.context.annotation.CommonAnnotationBeanPostProcessor;
+import org.springframework.context.Lifecycle;
 import org.springframework.context.support.GenericApplicationContext;
+import org.springframework.core.annotation.AnnotatedElementUtils;
 import org.springframework.util.ClassUtils;
+import org.springframework.util.ReflectionUtils;
 
 /** A bean with {@code @ConfigurationProperties}, and the new instance of it that a config would give. */
 final class PropertiesBean {
@@ -64,9 +67,15 @@ final class PropertiesBean {
         return beans.getBeanDefinition(name).getAttribute(BindMethod.class.getName()) == BindMethod.VALUE_OBJECT;
     }
 
-    /** A bean that owns something, such as a pool of connections, is neither created a second time nor changed while it runs. */
+    /**
+     * A bean that must be closed or destroyed owns something, such as a pool of connections. It is neither initialized a second time
+     * nor changed while it runs.
+     */
     private boolean ownsSomething() {
-        return AutoCloseable.class.isAssignableFrom(type);
+        return Stream.of(AutoCloseable.class, DisposableBean.class, Lifecycle.class)
+                        .anyMatch(owner -> owner.isAssignableFrom(type))
+                || Arrays.stream(ReflectionUtils.getAllDeclaredMethods(type))
+                        .anyMatch(method -> AnnotatedElementUtils.isAnnotated(method, "jakarta.annotation.PreDestroy"));
     }
 
     boolean canBeUpdated() {
@@ -95,23 +104,8 @@ final class PropertiesBean {
         return scratch.getBean(name);
     }
 
-    /** Its life cycle methods run again, so that it can renew what it has built from its properties. */
     void update(Object before, Object after) {
-        Object running = running();
-        CommonAnnotationBeanPostProcessor lifeCycle = new CommonAnnotationBeanPostProcessor();
-        lifeCycle.postProcessBeforeDestruction(running, name);
-        try {
-            if (running instanceof DisposableBean disposable) {
-                disposable.destroy();
-            }
-            new FieldCopy().copy(before, after, running);
-            lifeCycle.postProcessBeforeInitialization(running, name);
-            if (running instanceof InitializingBean initializing) {
-                initializing.afterPropertiesSet();
-            }
-        } catch (Exception e) {
-            throw new IllegalStateException("cannot update the bean '" + name + "'", e);
-        }
+        new FieldCopy().copy(before, after, running());
     }
 
     private Object running() {

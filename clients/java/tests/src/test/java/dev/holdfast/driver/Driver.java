@@ -8,6 +8,7 @@ import dev.holdfast.HoldfastException;
 import dev.holdfast.Item;
 import dev.holdfast.LiveConfig;
 import dev.holdfast.LockHandle;
+import dev.holdfast.LockLostException;
 import dev.holdfast.LossReason;
 import dev.holdfast.Session;
 import dev.holdfast.SessionOptions;
@@ -107,7 +108,7 @@ public final class Driver {
         switch (command.path("op").asText()) {
             case "end_session" -> sessions.get(command.path("session").asText()).close();
             case "downgrade" -> handles.get(lock).downgrade();
-            case "release" -> handles.get(lock).release();
+            case "release" -> release(handles.get(lock));
             case "work" -> new Worker(command, claim(command)).start();
             case "nest" -> {
                 ClaimFields outer = claim(command);
@@ -149,6 +150,14 @@ public final class Driver {
         CompletableFuture<LossReason> lost = new CompletableFuture<>();
         handle.onLost(lost::complete);
         return Map.of("reason", describe(lost.join()));
+    }
+
+    private static void release(LockHandle handle) {
+        try {
+            handle.release();
+        } catch (LockLostException ignored) {
+            // The lock is released all the same, and the command "lost" has the reason.
+        }
     }
 
     private void close(boolean keepsSessions) {

@@ -1,7 +1,9 @@
 package dev.holdfast.tests;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertNull;
+import static org.junit.jupiter.api.Assertions.assertSame;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
@@ -39,6 +41,8 @@ import org.springframework.boot.context.properties.bind.Bindable;
 import org.springframework.boot.context.properties.bind.Binder;
 import org.springframework.context.ApplicationContext;
 import org.springframework.context.ConfigurableApplicationContext;
+import org.springframework.context.annotation.Bean;
+import org.springframework.context.annotation.Configuration;
 import org.springframework.context.event.EventListener;
 import org.springframework.core.env.Environment;
 import org.springframework.validation.annotation.Validated;
@@ -319,6 +323,57 @@ class SpringConfigTest {
             holdfast.txn(Txn.when().then(Txn.Op.put("odd/odd/shared", "2"), Txn.Op.put("odd/owner/size", "many")));
             Eventually.await("the rejection", () -> status("odd/").contains("owner.size"));
             assertEquals(1, Odd.shared);
+        }
+    }
+
+    /** Spring gives such a class a field with its bean factory. */
+    @Configuration
+    @ConfigurationProperties("full")
+    public static class Full {
+        private volatile int size;
+
+        public void setSize(int size) {
+            this.size = size;
+        }
+
+        @Bean
+        @ConfigurationProperties("entries")
+        Map<String, String> entries() {
+            return new ConcurrentHashMap<>();
+        }
+    }
+
+    @ConfigurationProperties("stopping")
+    public static class Stopping {
+        private volatile boolean isStopped;
+
+        public void setSize(int size) {}
+
+        @jakarta.annotation.PreDestroy
+        void stop() {
+            isStopped = true;
+        }
+    }
+
+    @Test
+    void aChangeHarmsNeitherTheContextNorABeanThatMustBeDestroyed() throws Exception {
+        holdfast.put("harm/full/size", "1");
+        try (ConfigurableApplicationContext context = Application.with(Full.class, Stopping.class)
+                .run(
+                        "--spring.config.import=holdfast:harm/",
+                        "--spring.cloud.refresh.never-refreshable=" + Stopping.class.getName())) {
+            Full full = context.getBean(Full.class);
+            Holdfast bean = context.getBean(Holdfast.class);
+            holdfast.txn(Txn.when()
+                    .then(
+                            Txn.Op.put("harm/full/size", "2"),
+                            Txn.Op.put("harm/entries/a", "b"),
+                            Txn.Op.put("harm/stopping/size", "2")));
+            Eventually.await("the notice", () -> status("harm/").contains("needs a restart"));
+            assertEquals(2, full.size);
+            assertEquals(Map.of("a", "b"), context.getBean("entries"));
+            assertSame(bean, context.getBean(Holdfast.class));
+            assertFalse(context.getBean(Stopping.class).isStopped);
         }
     }
 

@@ -132,12 +132,15 @@ class SpringStartTest {
 
     @Test
     void theImportAndTheBeansHaveTheSettingsOfAProfileAndNotThoseOfTheImport(@TempDir Path directory) throws Exception {
-        server.client().put("profile/color", "blue");
+        server.client().put("profile/color", "of the main file");
+        server.client().put("prod/color", "blue");
         server.client().put("profile/holdfast/namespace", "of-the-import");
         Files.writeString(
                 directory.resolve("application.properties"),
                 "spring.config.import=holdfast:profile/\nholdfast.namespace=default\n");
-        Files.writeString(directory.resolve("application-prod.properties"), "holdfast.namespace=" + server.namespace());
+        Files.writeString(
+                directory.resolve("application-prod.properties"),
+                "spring.config.import=holdfast:prod/\nholdfast.namespace=" + server.namespace());
         // The extension's setting would override the files.
         System.clearProperty("holdfast.namespace");
         try (ConfigurableApplicationContext context = Application.with()
