@@ -4,12 +4,10 @@ import java.lang.reflect.Field;
 import java.lang.reflect.Modifier;
 import java.util.Arrays;
 import java.util.Collection;
-import java.util.Collections;
 import java.util.IdentityHashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
-import java.util.Set;
 import java.util.concurrent.Executor;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.atomic.AtomicInteger;
@@ -29,12 +27,13 @@ import org.springframework.util.ReflectionUtils;
 final class FieldCopy {
     private static final Pattern OF_CONTAINER = Pattern.compile("org\\.springframework\\.(aop|beans|cglib|context)\\.");
 
-    private final Set<Object> visited = Collections.newSetFromMap(new IdentityHashMap<>());
+    /** The new object from which each running one has got its values. */
+    private final Map<Object, Object> sources = new IdentityHashMap<>();
 
     void copy(Object before, Object after, Object running) {
         if (running instanceof Map || running instanceof Collection) {
             refill(running, after);
-        } else if (visited.add(running)) {
+        } else if (sources.putIfAbsent(running, after) == null) {
             ReflectionUtils.doWithFields(
                     after.getClass(),
                     field -> copyField(field, field.get(before), field.get(after), running),
@@ -49,11 +48,14 @@ final class FieldCopy {
         if (Objects.deepEquals(content(old), content(next)) || isInfrastructure(next)) {
             return;
         }
+        // Two fields that have shared an object may now have one each.
+        boolean isSplit = sources.getOrDefault(target, next) != next;
         if (old != null
                 && next != null
                 && target != null
                 && old.getClass() == next.getClass()
-                && isBoundInPlace(next)) {
+                && isBoundInPlace(next)
+                && !isSplit) {
             copy(old, next, target);
         } else if (!Modifier.isFinal(field.getModifiers())) {
             field.set(running, next);

@@ -273,6 +273,21 @@ class SpringConfigTest {
         private final List<String> denied = new CopyOnWriteArrayList<>();
         private final AtomicLong millis = new AtomicLong(1);
         private volatile String name;
+        private final Shop main = new Shop();
+        private volatile Shop backup;
+
+        public Shop getMain() {
+            return main;
+        }
+
+        public void setBackup(Shop backup) {
+            this.backup = backup;
+        }
+
+        @jakarta.annotation.PostConstruct
+        void defaults() {
+            backup = backup == null ? main : backup;
+        }
 
         public List<String> getDenied() {
             return denied;
@@ -318,6 +333,10 @@ class SpringConfigTest {
                     "the update",
                     () -> odd.getSeconds() == 2_000 && odd.getName().isPresent());
             holdfast.txn(Txn.when().then(Txn.Op.delete("odd/odd/seconds"), Txn.Op.delete("odd/odd/name")));
+            holdfast.put("odd/odd/backup/port", "2");
+            Eventually.await(
+                    "a backup of its own",
+                    () -> odd.backup.getPort() == 2 && odd.getMain().getPort() == 1);
             Eventually.await(
                     "the removal", () -> odd.getSeconds() == 1 && odd.getName().isEmpty());
             holdfast.txn(Txn.when().then(Txn.Op.put("odd/odd/shared", "2"), Txn.Op.put("odd/owner/size", "many")));
