@@ -3,6 +3,7 @@ package dev.holdfast.spring;
 import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.Objects;
 import java.util.Set;
 import java.util.TreeSet;
 import java.util.stream.Collectors;
@@ -118,7 +119,7 @@ final class Refresh {
         if (root instanceof BindValidationException invalid) {
             String errors = invalid.getValidationErrors().getAllErrors().stream()
                     .map(it -> it.getObjectName() + (it instanceof FieldError field ? "." + field.getField() : "") + " "
-                            + it.getDefaultMessage())
+                            + Objects.requireNonNullElse(it.getDefaultMessage(), it.getCode()))
                     .collect(Collectors.joining("; "));
             return new IllegalArgumentException(errors, error);
         }
