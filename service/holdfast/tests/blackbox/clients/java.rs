@@ -222,11 +222,11 @@ async fn in_a_pod_the_application_needs_no_settings_and_names_a_missing_right() 
     ])?;
     let endpoint = cluster.nodes()[0].api_url();
     let pod = |name: &str, token: &str| cluster.security().pod_dir(name, &endpoint, token);
-    let stranger = pod("stranger", &cluster.create_token("stranger").await?)?;
+    let unbound = pod("unbound", &cluster.create_token("unbound").await?)?;
     let reader = pod("reader", &cluster.token_with_role("reader", "viewer", None).await?)?;
     let user = pod("user", &token)?;
     for project in projects().await? {
-        for (pod, missing) in [(&stranger, "shop/"), (&reader, "report")] {
+        for (pod, missing) in [(&unbound, "shop/"), (&reader, "report")] {
             let output = shop(&project).env("HOLDFAST_POD_DIR", pod).output().await?;
             let printed = String::from_utf8_lossy(&output.stdout);
             let cause = printed.split_once("APPLICATION FAILED TO START").map_or("", |(_, cause)| cause);

@@ -12,7 +12,7 @@ import java.util.concurrent.CompletableFuture;
 /** The addresses of one host. A lookup cannot be cancelled, so only one runs at a time, and the last good result covers it. */
 final class Addresses {
     /** The time for which a dial waits for a lookup if it has other addresses. */
-    private static final long PATIENCE = 100 * Clock.MILLISECOND;
+    private static final long LOOKUP_WAIT_MAX = 100 * Clock.MILLISECOND;
 
     private final String host;
     private final Threads threads;
@@ -27,7 +27,7 @@ final class Addresses {
 
     /** Returns all addresses in the order in which to try them. After a failure, the last one that was tried comes last. */
     List<InetAddress> inTurn(boolean isAfterFailure, long until) throws UnknownHostException {
-        Threads.await(lookUp(), lastGood.isEmpty() ? until : Math.min(until, Clock.now() + PATIENCE));
+        Threads.await(lookUp(), lastGood.isEmpty() ? until : Math.min(until, Clock.now() + LOOKUP_WAIT_MAX));
         List<InetAddress> addresses = new ArrayList<>(lastGood);
         if (addresses.isEmpty()) {
             throw new UnknownHostException("the name " + host + " cannot be resolved");

@@ -78,11 +78,7 @@ final class Reporter {
     }
 
     private static String describe(Throwable error) {
-        Throwable root = error;
-        for (int depth = 0; root.getCause() != null && depth < 16; depth++) {
-            root = root.getCause();
-        }
-        return Names.shortened(Objects.requireNonNullElse(error.getMessage(), root.toString()), ERROR_BYTES_MAX);
+        return Names.shortened(Objects.requireNonNullElse(error.getMessage(), error.toString()), ERROR_BYTES_MAX);
     }
 
     synchronized boolean isInEffect() {

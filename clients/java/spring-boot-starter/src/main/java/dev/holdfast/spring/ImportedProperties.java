@@ -9,6 +9,7 @@ import java.util.HashMap;
 import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.Objects;
 import java.util.Set;
 import java.util.stream.Collectors;
 import java.util.stream.IntStream;
@@ -59,6 +60,12 @@ final class ImportedProperties extends MapPropertySource implements OriginLookup
                         String other = spellings.put(ChangedNames.parse(property), property);
                         if (other != null && items.get(other).revision() < item.revision()) {
                             layer.remove(other);
+                        } else if (layer.containsKey(property)
+                                && !Objects.deepEquals(layer.get(property), properties.get(property))) {
+                            // One import wrote both, and the order of its file is not stored.
+                            throw new IllegalArgumentException(
+                                    "the keys " + items.get(property).key() + " and " + item.key()
+                                            + " give the property " + property + " two values; delete one");
                         }
                         items.put(property, item);
                     }
@@ -76,6 +83,14 @@ final class ImportedProperties extends MapPropertySource implements OriginLookup
     }
 
     private static Map<String, Object> propertiesOf(String name, Item item) throws IOException {
+        // This is a list in a properties file.
+        if (name.endsWith("[]")) {
+            Map<String, Object> list = new LinkedHashMap<>();
+            for (String value : item.text().split(",")) {
+                list.put(name.replace('/', '.').replaceFirst("]$", list.size() + "]"), value.stripLeading());
+            }
+            return list;
+        }
         try {
             return YamlLeaf.properties(name, item);
         } catch (RuntimeException e) {

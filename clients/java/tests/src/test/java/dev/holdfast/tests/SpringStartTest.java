@@ -8,12 +8,15 @@ import dev.holdfast.junit.HoldfastExtension;
 import dev.holdfast.junit.HoldfastServer;
 import java.nio.file.Files;
 import java.nio.file.Path;
+import java.util.List;
 import java.util.Map;
 import net.javacrumbs.shedlock.spring.annotation.SchedulerLock;
 import org.junit.jupiter.api.Tag;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.extension.ExtendWith;
 import org.junit.jupiter.api.io.TempDir;
+import org.springframework.boot.context.properties.bind.Bindable;
+import org.springframework.boot.context.properties.bind.Binder;
 import org.springframework.context.ApplicationContext;
 import org.springframework.context.ConfigurableApplicationContext;
 
@@ -69,6 +72,27 @@ class SpringStartTest {
                 "lacks the layer base/",
                 "--spring.config.import=holdfast:base/;top/",
                 "--holdfast.config.released=true");
+    }
+
+    @Test
+    void aFileThatGivesAPropertyTwoValuesStopsTheStart(@TempDir Path directory) throws Exception {
+        Path file = Files.writeString(directory.resolve("twice.yml"), "z: {y: 1}\nz.y: 2\n");
+        new Cli(server).run("config", "import", file.toString(), "--prefix", "twice/");
+        expectFailure("give the property z.y two values", "--spring.config.import=holdfast:twice/");
+    }
+
+    @Test
+    void theShortFormOfAListIsExpanded(@TempDir Path directory) throws Exception {
+        Path file = Files.writeString(directory.resolve("short.properties"), "a.list[]=p, q\n");
+        new Cli(server).run("config", "import", file.toString(), "--prefix", "short/");
+        try (ConfigurableApplicationContext context =
+                Application.with().run("--spring.config.import=holdfast:short/")) {
+            assertEquals(
+                    List.of("p", "q"),
+                    Binder.get(context.getEnvironment())
+                            .bind("a.list", Bindable.listOf(String.class))
+                            .get());
+        }
     }
 
     @Test
