@@ -6,14 +6,16 @@
 use std::path::{Path, PathBuf};
 
 use holdfast_crds::HoldfastCluster;
-use holdfast_crds::cluster::ImageSpec;
+use holdfast_crds::cluster::{ImageSpec, RecoveryStatus};
 use serde::Serialize;
 
 use super::{
     budget, client_service, first_claim, issued_certificate, keys, labels, matching, nodes_service,
-    pod_template, restore_job, selector, selector_labels, service_monitor, spec_hash, stateful_set,
+    pod_template, recovery_pod, restore_job, selector, selector_labels, service_monitor, spec_hash,
+    stateful_set,
 };
 use crate::cluster::desired::Desired;
+use crate::cluster::observed::Slot;
 use crate::cluster::validate::validate;
 
 /// The package directory, also if the test was built in another checkout.
@@ -133,6 +135,20 @@ fn a_member_reads_every_variable_of_its_pod() {
         let declared = format!("env = \"{}\"", variable.name);
         assert!(sources.iter().any(|source| source.contains(&declared)), "nothing reads {}", variable.name);
     }
+}
+
+#[test]
+fn only_a_recovery_from_a_backup_drops_the_static_tokens() {
+    let desired = desired("full");
+    let drops_tokens = |recovery: &RecoveryStatus| {
+        let mut pod = recovery_pod(&desired, recovery, Slot(0), "uid").spec.unwrap();
+        let variables = pod.containers.remove(0).env.unwrap();
+        variables.iter().any(|variable| variable.name == "HOLDFAST_RECOVER_DROP_TOKENS")
+    };
+    let mut recovery = RecoveryStatus::default();
+    assert!(!drops_tokens(&recovery));
+    recovery.backup = desired.from_backup.clone();
+    assert!(drops_tokens(&recovery));
 }
 
 #[test]

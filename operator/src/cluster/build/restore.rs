@@ -66,6 +66,8 @@ pub(crate) fn recovery_pod(desired: &Desired, recovery: &RecoveryStatus, slot: S
             spec.identity_secret_ref.clone().or_else(|| backup.identity_secret_ref.clone());
         task.add_backup_options(&FromBackup { identity_secret_ref, ..backup.clone() });
         task.add_encryption(backup.plaintext);
+        // They may have been revoked since the backup.
+        task.add_variable("HOLDFAST_RECOVER_DROP_TOKENS", "true".to_owned());
     } else {
         task.add_encryption(false);
     }
@@ -134,14 +136,17 @@ impl<'a> DataTask<'a> {
         }
     }
 
-    fn finish(self, quiet_seconds: Option<i32>) -> PodTemplateSpec {
+    /// Passes an option as a variable, which an older image ignores. It would reject a flag.
+    fn add_variable(&mut self, name: &str, value: String) {
+        let variable = EnvVar { name: name.to_owned(), value: Some(value), value_from: None };
+        self.pod.containers[0].env.get_or_insert_default().push(variable);
+    }
+
+    fn finish(mut self, quiet_seconds: Option<i32>) -> PodTemplateSpec {
+        let period = quiet_seconds.map_or_else(|| "auto".to_owned(), |seconds| format!("{seconds}s"));
+        self.add_variable("HOLDFAST_QUIET_PERIOD", period);
         let Self { metadata, mut pod, command, .. } = self;
-        let container = &mut pod.containers[0];
-        container.command = Some(command);
-        // Older images would reject it as a flag.
-        let value = Some(quiet_seconds.map_or_else(|| "auto".to_owned(), |seconds| format!("{seconds}s")));
-        let variable = EnvVar { name: "HOLDFAST_QUIET_PERIOD".to_owned(), value, value_from: None };
-        container.env.get_or_insert_default().push(variable);
+        pod.containers[0].command = Some(command);
         PodTemplateSpec { metadata: Some(metadata), spec: Some(pod) }
     }
 }

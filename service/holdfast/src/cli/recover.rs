@@ -37,7 +37,7 @@ pub(super) struct RecoverArgs {
     #[arg(long, value_name = "FILE", requires = "cluster_id", group = "mode")]
     from_backup: Option<PathBuf>,
     /// Delete the backup's static tokens, as `restore` does, because some may have been revoked since
-    #[arg(long, requires = "from_backup")]
+    #[arg(long, env = "HOLDFAST_RECOVER_DROP_TOKENS", requires = "from_backup")]
     drop_tokens: bool,
     /// Only move the old data aside, so that the node can join the new cluster
     #[arg(long, requires = "cluster_id", group = "mode")]

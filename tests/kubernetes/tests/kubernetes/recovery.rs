@@ -194,10 +194,12 @@ async fn from_survivor(suite: &Suite, cluster: &KubeCluster, shell: &UserShell) 
 async fn from_backup(suite: &Suite, cluster: &KubeCluster, shell: &UserShell) -> Result<()> {
     let holder = hold(cluster, "second").await?;
     cluster.put("saved", "yes").await?;
+    cluster.holdfast(&["access", "token", "create", "leaked", "--role=user"]).await?.text()?;
     buckets::start_schedule(shell).await?;
     let completed = "jsonpath={.status.lastBackup.url}";
     cluster.kube.wait("holdfastbackupschedules/nightly", completed, TIMEOUT).await?;
     cluster.kube.patch("holdfastbackupschedules/nightly", &json!({ "spec": { "suspend": true } })).await?;
+    cluster.holdfast(&["access", "token", "delete", "leaked"]).await?.text()?;
 
     let lost = lose_disks(cluster, &[0, 1, 2]).await?;
     let proposed = proposal(cluster, shell, "from HoldfastBackup nightly-").await?;
@@ -206,6 +208,8 @@ async fn from_backup(suite: &Suite, cluster: &KubeCluster, shell: &UserShell) ->
     cluster.edit(&json!({ "recovery": { "confirm": proposed.id, "identitySecretRef": identity } })).await?;
     check_new_cluster(suite, cluster, holder, lost).await?;
     ensure!(cluster.value("saved").await?.as_deref() == Some("yes"), "the value was lost");
+    let tokens = cluster.holdfast(&["access", "token", "list"]).await?.text()?;
+    ensure!(!tokens.contains("leaked"), "a deleted token is valid again: {tokens}");
     Ok(())
 }
 
