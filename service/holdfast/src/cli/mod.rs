@@ -127,9 +127,9 @@ enum Command {
     /// Bootstrap a cluster, show its status, and manage its members
     ///
     /// Members are added and removed one at a time while the cluster serves requests. A change
-    /// that would lose quorum is rejected. If the nodes are configured with admin tokens, every
-    /// subcommand except `status`, `health` and `gossip` requires one. If they enforce an access
-    /// policy, those three require the role monitor, and the others the role admin.
+    /// that would lose quorum is rejected. If the nodes have admin tokens, every command that
+    /// changes the cluster requires one. If they enforce an access policy, a change requires the
+    /// role admin, and a command that only shows something requires the role monitor.
     Cluster(ClusterArgs),
     /// Back up a running cluster to a file or a bucket
     ///
