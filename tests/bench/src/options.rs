@@ -73,8 +73,8 @@ pub(super) struct BenchOptions {
     /// Duration of each measurement; `sessions` and `idle` take at least 20 s
     #[arg(long, default_value = "10", value_parser = parse_seconds)]
     pub(super) seconds: Duration,
-    /// Duration of the writes and lock cycles of 64 clients on the aged stores of `--headline`
-    #[arg(long, default_value = "60", value_parser = parse_seconds, requires = "headline")]
+    /// Duration of the writes and lock cycles of 64 clients in `--headline`
+    #[arg(long, default_value = "20", value_parser = parse_seconds, requires = "headline")]
     pub(super) sustained_seconds: Duration,
     /// Duration of the load before each measurement
     #[arg(long, default_value = "2", value_parser = parse_seconds)]
