@@ -120,6 +120,7 @@ release-build:
 
 dist: release-build
 	@.ci/make-dist
+	@.ci/check-dist
 
 manual:
 	@.ci/make-manual

@@ -1,4 +1,3 @@
-# Checked with actionlint. It has not run on GitHub yet.
 name: ci
 on:
   push:

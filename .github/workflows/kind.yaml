@@ -1,4 +1,3 @@
-# Checked with actionlint. It has not run on GitHub yet.
 name: kind
 on:
   schedule:
@@ -14,7 +13,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        suite: [smoke, tour, upgrade, security]
+        suite: [smoke, tour, upgrade, security, backups]
     steps:
       - uses: actions/checkout@v4
         with: {fetch-depth: 0}
