@@ -1,9 +1,8 @@
-//! The limits page matches the source: each value equals the constant or flag that its row names, and each constant of a
-//! `limits.rs` has a row.
+//! The limits page matches the source: each value equals the constant that its row names in a comment.
 
 use crate::repository::SourceFile;
 
-const PAGE: &str = "docs/internals/all-limits.md";
+const PAGE: &str = "docs/reference/limits.md";
 
 /// The value of a limit, from the page or the source.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -11,14 +10,6 @@ enum Bound {
     Count(u64),
     Bytes(u64),
     Milliseconds(u64),
-}
-
-/// A row of a table.
-struct TableRow<'a> {
-    line: usize,
-    value: &'a str,
-    /// The constants and flags that set it.
-    set_by: Vec<&'a str>,
 }
 
 /// A numeric or `Duration` constant.
@@ -29,77 +20,38 @@ struct Constant<'a> {
     expression: &'a str,
 }
 
-/// Every row that differs from the source, and every constant of a `limits.rs` without a row.
+/// Every row that differs from the source, or names no constant.
 pub(crate) fn violations(files: &[SourceFile]) -> Vec<String> {
     let Some(page) = files.iter().find(|file| file.path == PAGE) else {
         return vec![format!("{PAGE}: is missing")];
     };
     let constants: Vec<Constant<'_>> =
         files.iter().filter(|file| file.is_rust()).flat_map(constants).collect();
-    let rows = rows(&page.text);
     let mut found = Vec::new();
-    for row in &rows {
-        for source in &row.set_by {
-            if let Err(why) = check(row, source, &constants, files) {
-                found.push(format!("{PAGE}:{}: {source}: {why}", row.line));
-            }
+    for (line, text) in (1..).zip(page.text.lines()) {
+        if let Some(Err(why)) = value_cell(text).map(|cell| check(cell, &constants)) {
+            found.push(format!("{PAGE}:{line}: {why}"));
         }
     }
-    let limits = constants.iter().filter(|constant| constant.file.path.ends_with("/limits.rs"));
-    let unlisted = limits
-        .filter(|constant| !rows.iter().flat_map(|row| &row.set_by).any(|source| names(source, constant)));
-    found.extend(unlisted.map(|c| format!("{}: {} has no row in {PAGE}", c.file.path, c.name)));
     found
 }
 
-/// The rows with four cells, except headers and separators.
-fn rows(page: &str) -> Vec<TableRow<'_>> {
-    let cells = (1..).zip(page.lines()).filter_map(|(line, text)| {
-        let row = text.strip_prefix('|')?.strip_suffix('|')?;
-        let cells: Vec<&str> = row.split('|').map(str::trim).collect();
-        match cells.as_slice() {
-            [_, value, set_by, _] if !value.starts_with("--") && *value != "value" => {
-                Some((line, *value, *set_by))
-            }
-            _ => None,
-        }
-    });
-    cells.map(|(line, value, set_by)| TableRow { line, value, set_by: sources(set_by) }).collect()
+/// The second cell of a table's row, unless that is the header or the separator.
+fn value_cell(line: &str) -> Option<&str> {
+    let cell = line.strip_prefix("| ")?.split('|').nth(1)?.trim();
+    (cell != "Value").then_some(cell)
 }
 
-/// The constants and flags among the code spans of a cell.
-fn sources(cell: &str) -> Vec<&str> {
-    let spans = cell.split('`').skip(1).step_by(2);
-    let is_constant = |span: &str| {
-        span.rsplit_once("::")
-            .is_some_and(|(_, name)| name.chars().all(|c| c.is_ascii_uppercase() || c == '_'))
-    };
-    spans.filter(|span| is_constant(span) || span.starts_with("--")).collect()
-}
-
-fn check(
-    row: &TableRow<'_>,
-    source: &str,
-    constants: &[Constant<'_>],
-    files: &[SourceFile],
-) -> Result<(), String> {
-    let documented = documented(row.value.trim_matches('*'))
-        .ok_or_else(|| format!("{:?} is not a number with a unit", row.value))?;
-    let set = match source.strip_prefix("--") {
-        Some(flag) => default_of(flag, files),
-        None => {
-            let named: Vec<&Constant<'_>> = constants.iter().filter(|c| names(source, c)).collect();
-            match named.as_slice() {
-                [one] => bound_of(one, constants),
-                [] => return Err("there is no such constant".to_owned()),
-                [..] => return Err("there are several such constants".to_owned()),
-            }
-        }
-    };
-    match set {
+fn check(cell: &str, constants: &[Constant<'_>]) -> Result<(), String> {
+    let parts = cell.strip_suffix("-->").and_then(|rest| rest.split_once("<!--"));
+    let (value, source) = parts.ok_or("no comment names the constant")?;
+    let documented = documented(value).ok_or_else(|| format!("{value:?} is not a number with a unit"))?;
+    let named: Vec<&Constant<'_>> = constants.iter().filter(|constant| names(source, constant)).collect();
+    let [constant] = named[..] else { return Err(format!("{} constants match {source}", named.len())) };
+    match bound_of(constant, constants) {
         Some(set) if set == documented => Ok(()),
-        Some(set) => Err(format!("the page says {documented:?}, the source {set:?}")),
-        None => Err("its value cannot be read".to_owned()),
+        Some(set) => Err(format!("the page says {documented:?}, and {source} is {set:?}")),
+        None => Err(format!("the value of {source} cannot be read")),
     }
 }
 
@@ -184,18 +136,6 @@ fn evaluate(expression: &str, file: &SourceFile, constants: &[Constant<'_>]) -> 
     })
 }
 
-/// The default value in a flag's help text.
-fn default_of(flag: &str, files: &[SourceFile]) -> Option<Bound> {
-    let attribute = format!("long = \"{flag}\"");
-    files.iter().filter(|file| file.is_rust() && file.path != "tests/tests/tidy/bounds.rs").find_map(|file| {
-        let (before, _) = file.text.split_once(&attribute)?;
-        let (_, default) = before.lines().rev().nth(1)?.split_once("[default: ")?;
-        let number = default.strip_suffix(']')?.parse().ok()?;
-        let milliseconds = flag.split('-').any(|word| word == "ms");
-        Some(if milliseconds { Bound::Milliseconds(number) } else { Bound::Count(number) })
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use super::violations;
@@ -206,24 +146,19 @@ mod tests {
         pub const TTL_MS_MAX: u64 = 3_600_000;\n\
         pub(super) const STALL: std::time::Duration = Duration::from_secs(10);\n\
         pub const KINDS: [u8; 2] = [1, 2];\n";
-    const FLAGS: &str =
-        "    /// Between heartbeats [default: 100]\n    #[arg(long = \"beat-ms\", env = \"B\")]\n";
 
     fn check(rows: &str) -> Vec<String> {
-        let page = format!("| bound | value | set by | at |\n|---|---|---|---|\n{rows}");
+        let page = format!("| Limit | Value | At the limit |\n|---|---|---|\n{rows}");
         violations(&[
-            SourceFile::new("docs/internals/all-limits.md", &page),
+            SourceFile::new("docs/reference/limits.md", &page),
             SourceFile::new("service/peer/src/limits.rs", LIMITS),
-            SourceFile::new("service/holdfast/src/args.rs", FLAGS),
         ])
     }
 
-    const ALL: &str = "| a | 8 MiB | `peer::limits::FRAME_BYTES_MAX` | closed |\n\
-        | b | 8,388,544 bytes | `peer::limits::CALL_BYTES_MAX` | |\n\
-        | c | 1 h | setting `ttl`: `limits::TTL_MS_MAX` | |\n\
-        | d | 10 s | `limits::STALL` | |\n\
-        | e | 100 ms | `--beat-ms` | |\n\
-        | f | as long as it takes | | |\n";
+    const ALL: &str = "| a | 8 MiB<!--peer::limits::FRAME_BYTES_MAX--> | closed |\n\
+        | b | 8,388,544 bytes<!--peer::limits::CALL_BYTES_MAX--> | |\n\
+        | c | 1 h<!--limits::TTL_MS_MAX--> | |\n\
+        | d | 10 s<!--limits::STALL--> | |\n";
 
     #[test]
     fn a_page_that_matches_the_source_passes() {
@@ -237,26 +172,16 @@ mod tests {
             ("544 bytes", "545 bytes"),
             ("1 h", "60 s"),
             ("10 s", "10"),
-            ("100 ms", "101 ms"),
+            ("10 s", "ten seconds"),
         ] {
             assert_eq!(check(&ALL.replace(right, wrong)).len(), 1, "{wrong}");
         }
-        assert_eq!(check(&ALL.replace("10 s", "ten seconds")).len(), 1);
     }
 
     #[test]
-    fn a_missing_constant_or_flag_is_caught() {
-        assert_eq!(check(&format!("{ALL}| g | 1 s | `limits::GONE` | |\n")).len(), 1);
-        assert_eq!(check(&format!("{ALL}| g | 1 s | `other::STALL` | |\n")).len(), 1);
-        assert_eq!(check(&format!("{ALL}| g | 1 s | `--no-such-flag` | |\n")).len(), 1);
-    }
-
-    #[test]
-    fn a_limit_without_a_row_is_caught() {
-        let without = ALL.replace("`limits::STALL`", "");
-        assert_eq!(
-            check(&without),
-            ["service/peer/src/limits.rs: STALL has no row in docs/internals/all-limits.md"]
-        );
+    fn a_value_without_a_known_constant_is_caught() {
+        for value in ["10 s", "10 s<!--limits::GONE-->", "10 s<!--other::STALL-->"] {
+            assert_eq!(check(&format!("| e | {value} | |\n")).len(), 1, "{value}");
+        }
     }
 }

@@ -130,6 +130,7 @@ const DISK_RESERVE_BYTES_MIN: u64 = 1 << 20;
 const DISK_RESERVE_BYTES_MAX: u64 = 1 << 50;
 /// A check costs two reads, and more frequent ones gain nothing.
 const COMPACTION_PERIOD_MS_MIN: u64 = 100;
+/// The interval at which the leader enforces the retention.
 const COMPACTION_PERIOD_MS_DEFAULT: u64 = 60_000;
 /// One day. Size limits must not go unenforced for longer.
 const COMPACTION_PERIOD_MS_MAX: u64 = 86_400_000;

@@ -9,6 +9,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::admission::RECHECK_PERIOD;
 use crate::Handle;
 
+/// The interval between checks of the free space, and the shorter one while space is short.
 const CHECK_PERIOD: Duration = Duration::from_secs(1);
 const TIGHT_CHECK_PERIOD: Duration = Duration::from_millis(100);
 /// The interval at which the whole write-ahead log is read. The checks in between read only its new records.
