@@ -32,7 +32,7 @@ use crate::{
 
 /// The longest wait of one call. Proxies commonly close a connection that is silent for 30 or 60 s.
 const CALL_WAIT_MAX: Duration = Duration::from_secs(5);
-/// The longest wait of the first of several calls, so that a frozen node does not delay a free lock for long.
+/// The longest wait of the first of several calls that wait, so that a frozen node does not delay a free lock for long.
 const FIRST_WAIT_MAX: Duration = Duration::from_secs(1);
 /// The interval at which a waiter whose credential has expired tries the one in its file.
 const CREDENTIAL_RETRY_PERIOD: Duration = Duration::from_secs(1);
@@ -96,10 +96,6 @@ impl AcquireCall {
     }
 
     fn first_wait(&self) -> Duration {
-        // A call that only joins the queue reports the position at once.
-        if self.on_queued.is_some() {
-            return Duration::ZERO;
-        }
         let wait = self.next_wait();
         if wait < self.wait.left { wait.min(FIRST_WAIT_MAX) } else { wait }
     }
@@ -124,7 +120,8 @@ impl Client {
     /// Sends the claim, and waits until it is granted, has ended or is rejected, or the limit has passed.
     pub(super) async fn send_acquire(&self, mut acquire: AcquireCall) -> Result<CallResponse, ClientError> {
         let client = self.during(acquire.wait);
-        let mut wait = acquire.first_wait();
+        // A call that only joins the queue reports the position at once.
+        let mut wait = if acquire.on_queued.is_some() { Duration::ZERO } else { acquire.first_wait() };
         let mut may_exist = false;
         let mut credential_deadline = None;
         loop {
@@ -152,7 +149,7 @@ impl Client {
                 }
             }
             acquire.wait.update();
-            wait = acquire.next_wait();
+            wait = if wait.is_zero() { acquire.first_wait() } else { acquire.next_wait() };
         }
     }
 

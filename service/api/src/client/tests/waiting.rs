@@ -52,6 +52,15 @@ async fn a_wait_of_any_length_repeats_its_claim_in_short_calls() {
 }
 
 #[tokio::test]
+async fn the_first_call_that_waits_is_short_also_after_one_that_reports_the_position() {
+    let server = MockServer::start([queued(), queued(), rejected(ErrorCode::Forbidden)]).await;
+    let request = client(&[&server]).lock("default", "a").wait(Duration::MAX).on_queued(|_| {});
+    with_timeout(request.acquire()).await.unwrap_err();
+    let waits = Vec::from_iter(server.requests().iter().take(3).map(|it| it.json()["wait_ms"].as_u64()));
+    assert_eq!(waits, [None, Some(1_000), Some(5_000)]);
+}
+
+#[tokio::test]
 async fn a_wait_on_a_silent_node_is_repeated_when_its_response_is_overdue() {
     let silent = MockServer::start([MockAction::Hang]).await;
     let healthy = MockServer::start([granted()]).await;
