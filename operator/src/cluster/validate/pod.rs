@@ -41,7 +41,7 @@ const VOLUMES: [&str; 6] = ["backup", "client-ca", "data", "keys", "kubernetes",
 /// The directories in which those volumes are mounted.
 const MOUNT_PATHS: [&str; 3] = ["/backup", "/etc/holdfast", "/var/lib/holdfast"];
 /// The `HOLDFAST_` variables that may be set, by the start of the rest of their names.
-const SETTINGS: [&str; 15] = [
+const SETTINGS: [&str; 16] = [
     "AUDIT_",
     "COMPACTION_",
     "ETCD_MAX_",
@@ -54,6 +54,7 @@ const SETTINGS: [&str; 15] = [
     "KUBERNETES_API_URL",
     "KUBERNETES_ISSUER",
     "OIDC_CLIENTS",
+    "PROTECT_HISTORY",
     "RAFT_KEEP_",
     "RAFT_SNAPSHOT_",
     "STREAMS_MAX",

@@ -199,6 +199,23 @@ fn an_operator_upgrade_keeps_the_image_until_the_spec_is_edited() {
 }
 
 #[test]
+fn an_override_can_set_the_variables_that_the_guides_name() {
+    for setting in [
+        "CONSOLE_ISSUERS",
+        "ETCD_MAX_TXN_OPS",
+        "MAX_CLUSTER_LEVEL",
+        "OIDC_CLIENTS",
+        "PROTECT_HISTORY",
+        "STREAMS_MAX",
+        "ZOOKEEPER_MAX_REQUEST_BYTES",
+    ] {
+        let member =
+            json!({"name": "holdfast", "env": [{"name": format!("HOLDFAST_{setting}"), "value": "1"}]});
+        assert_eq!(faults(&json!({"podTemplate": {"spec": {"containers": [member]}}})), Vec::<String>::new());
+    }
+}
+
+#[test]
 fn an_override_cannot_change_what_the_operator_depends_on() {
     let member = |mut container: Value| {
         container["name"] = json!("holdfast");
