@@ -116,7 +116,7 @@ pub struct HoldfastClusterSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retention: Option<RetentionSpec>,
     /// Encryption of the members' data. Adding it restarts the members one at a time.
-    /// It cannot be removed.
+    /// It cannot be removed once a key is in use.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub encryption: Option<EncryptionSpec>,
     /// Confirms a recovery from the permanent loss of the quorum. The operator never

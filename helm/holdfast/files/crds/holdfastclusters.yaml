@@ -108,8 +108,7 @@ spec:
                         description: |-
                           Seconds for which the new cluster grants no session or lock, so that the leases
                           of the old one run out. Defaults to the longest TTL plus lock delay among the
-                          backup's sessions, and at least 30; with `move`, to 0. Unless it is 0, the
-                          cluster starts at level 5 or above.
+                          backup's sessions, and at least 30; with `move`, to 0.
                         format: int32
                         maximum: 2592000.0
                         minimum: 0.0
@@ -194,7 +193,7 @@ spec:
               encryption:
                 description: |-
                   Encryption of the members' data. Adding it restarts the members one at a time.
-                  It cannot be removed.
+                  It cannot be removed once a key is in use.
                 nullable: true
                 properties:
                   keyFile:
@@ -511,8 +510,7 @@ spec:
                         description: |-
                           Seconds for which the new cluster grants no session or lock, so that the leases
                           of the old one run out. Defaults to the longest TTL plus lock delay among the
-                          backup's sessions, and at least 30; with `move`, to 0. Unless it is 0, the
-                          cluster starts at level 5 or above.
+                          backup's sessions, and at least 30; with `move`, to 0.
                         format: int32
                         maximum: 2592000.0
                         minimum: 0.0

@@ -132,7 +132,9 @@ fn from_backup(recovery: &mut RecoveryStatus, backup: &FromBackup, what: &str) -
     recovery.backup = Some(backup.clone());
     vec![
         format!("Rebuilds the cluster from {what}"),
-        "All later writes are lost, and static tokens that were revoked since are valid again".to_owned(),
+        "All later writes are lost".to_owned(),
+        "Static tokens are deleted; an image before 0.4.0 keeps them, also those that were revoked since"
+            .to_owned(),
     ]
 }
 
