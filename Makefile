@@ -40,7 +40,7 @@ help:
 	@echo 'make e2e           Run the smoke suite on the Kubernetes of KUBECONFIG, or else on a local one (needs root, Debian 12'
 	@echo '                   and micromamba). SUITES=all runs the other suites; KUBE_VERSION=1.29.4 selects another version.'
 	@echo 'make e2e-kind      The same on kind. Needs Docker, kind, kubectl and helm, or else what make e2e needs.'
-	@echo 'make soak          Run the tests at full size and on Kubernetes, in parts of at most 15 minutes; all take 5 hours.'
+	@echo 'make soak          Run the tests at full size and on Kubernetes, in parts of at most 15 minutes; all take 7 hours.'
 	@echo '                   PARTS=raft,etcd runs those parts, and MINUTES=25 the most overdue ones that fit.'
 	@echo 'make soak-status   List the parts with their last results.'
 	@echo 'make image         Pack the image local/holdfast:dev into dist/holdfast.tar, without a container engine.'

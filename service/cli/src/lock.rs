@@ -154,7 +154,7 @@ enum Command {
     /// process has to keep running. Current holders keep the lock until they finish. The hold
     /// replaces an earlier one, unless that is another caller's and lasts longer.
     ///
-    /// Needs the same right as force-release, and cluster level 5.
+    /// Needs the same right as force-release.
     #[command(
         verbatim_doc_comment,
         after_help = "Examples:

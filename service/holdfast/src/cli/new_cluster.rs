@@ -29,7 +29,7 @@ pub(super) struct NewClusterArgs {
     pub(super) data_dir: PathBuf,
     /// Time for which the new cluster grants no session or lock, so that the leases of the old one
     /// run out: a time such as 2m, or auto for the longest TTL plus lock delay among the copied
-    /// and the replaced sessions, and at least 30s. Unless it is 0s, the new cluster has at least level 5
+    /// and the replaced sessions, and at least 30s
     #[arg(long, env = "HOLDFAST_QUIET_PERIOD", value_name = "TIME", value_parser = quiet_period)]
     pub(super) quiet_period: Option<QuietPeriod>,
     /// Lower bound for new revisions and fencing tokens. They are normally derived from the

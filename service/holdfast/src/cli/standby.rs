@@ -39,7 +39,7 @@ pub(super) enum StandbyCommand {
     ///
     /// The standby runs its checks, has the primary retire, and then leads a new cluster at the
     /// same address. Nothing is lost, and sessions, locks and watches go on. If the command fails
-    /// or is interrupted, repeat it. It needs the role admin, and cluster level 6.
+    /// or is interrupted, repeat it. It needs the role admin.
     #[command(
         verbatim_doc_comment,
         after_help = "Examples:
@@ -51,8 +51,7 @@ pub(super) enum StandbyCommand {
     /// Copy a standby into the data directory of a new cluster
     ///
     /// Prefer `switchover`, which needs no copy and no restart. Retire the primary first, with
-    /// `holdfast cluster retire`. From cluster level 6 on, the primary records the copy as its
-    /// only successor. It needs the role backup.
+    /// `holdfast cluster retire`. It needs the role backup.
     #[command(
         verbatim_doc_comment,
         after_help = "Examples:

@@ -123,6 +123,25 @@ async fn the_readme_acquires_a_lock_by_curl_and_by_the_command_line() -> Result<
     readme_tour(&cluster.endpoints()[0])
 }
 
+#[tokio::test]
+async fn the_documented_rollouts_deliver_the_good_release_and_withdraw_the_bad_one() -> Result<()> {
+    let mut script = "trap 'kill $(jobs -p); wait' EXIT\n".to_owned();
+    for part in ["First version", "--name a", "--pause 5s --wait\n", "shop/colour"] {
+        script += &block_with("docs/guides/releases.md", part)?;
+    }
+    let cluster = Cluster::start(1).await?;
+    let scratch = Scratch::new()?;
+    let output = bash(&script, &cluster.endpoints()[0])?.current_dir(scratch.path()).output()?;
+    ensure!(output.status.success(), "{output:?}");
+    let shown = String::from_utf8(output.stdout)?;
+    ensure!(shown.contains("withdrawn:  v3") && shown.contains("The rollout failed"), "{shown}");
+    for consumer in ["a", "b"] {
+        let config = std::fs::read_to_string(scratch.path().join(consumer).join("shop.yaml"))?;
+        ensure!(config.contains("color: blue"), "{consumer} has {config}");
+    }
+    Ok(())
+}
+
 /// Runs the README's commands against an endpoint.
 pub(super) fn readme_tour(endpoint: &str) -> Result<()> {
     let run = |part: &str| -> Result<String> {
