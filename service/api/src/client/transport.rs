@@ -46,6 +46,9 @@ use crate::{
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
 /// The maximum backoff.
 const BACKOFF_MAX: Duration = Duration::from_secs(1);
+/// The least time for which a retry is started, unless that exceeds a tenth of the call's time. The deadline would cut a shorter one
+/// off, and so replace a definite error by an unknown outcome.
+const RETRY_TIME_MIN: Duration = Duration::from_millis(250);
 /// The fewest connections tried between two pauses while nodes close them: one endpoint may be a load balancer.
 const CONNECTIONS_PER_PAUSE: u32 = 3;
 
@@ -107,7 +110,9 @@ impl ClientTimeouts {
         } else {
             Duration::ZERO
         };
-        (pause.max(closed_for) < deadline.remaining()).then_some(pause)
+        // A keepalive uses all its time, because only its success matters.
+        let needed = if self.is_persistent { Duration::ZERO } else { RETRY_TIME_MIN.min(self.overall / 10) };
+        (pause.max(closed_for).saturating_add(needed) < deadline.remaining()).then_some(pause)
     }
 }
 

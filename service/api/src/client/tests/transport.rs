@@ -127,6 +127,14 @@ async fn a_503_until_the_deadline_is_reported_as_not_applied() {
 }
 
 #[tokio::test]
+async fn no_retry_starts_so_late_that_the_deadline_would_hide_the_cause() {
+    let server = MockServer::start([MockAction::Respond(no_leader(2_800)), MockAction::Hang]).await;
+    let client = client(&[&server]).with_deadline(Duration::from_secs(3));
+    let error = put(&client, IdempotencyKey::Random).await.unwrap_err();
+    assert_eq!((error.code(), error.applied()), (Some(ErrorCode::NoLeader), Applied::No));
+}
+
+#[tokio::test]
 async fn the_retry_after_header_applies_without_retry_after_ms() {
     let response = problem(Problem::new(ErrorCode::Overloaded, "busy")).header("Retry-After", "60");
     let server = MockServer::start([MockAction::Respond(response)]).await;
