@@ -396,7 +396,7 @@ fn exit_code_of(run: &LockRun<'_>, end: &RunOutcome) -> Result<u8, RunError> {
                 Some(Lost::ClaimEnded) => ("it was released by another client", run.holder_advice()),
                 Some(Lost::LeaseRanOut | Lost::GivenUp) | None => (
                     "no keepalive was acknowledged in time, or this process was suspended for too long",
-                    "`holdfast cluster status` shows whether the cluster has a quorum".to_owned(),
+                    "`holdfast cluster status` shows whether the cluster has a quorum, and in a secured one, `holdfast whoami` whether the credential is still valid".to_owned(),
                 ),
             };
             let reason = format!("lost {what}: {why}; the command was terminated\n  next:  {advice}");

@@ -154,9 +154,6 @@ impl NewClusterArgs {
         }
         let key_file = self.encryption_key_file.iter().filter(|_| !self.plaintext);
         flags.extend(key_file.map(|path| format!(" --encryption-key-file {}", path.display())));
-        if restored.was_secured() {
-            flags.push_str(" --access enforced, with its TLS, peer key and admin token flags");
-        }
         lines.extend(quiet.iter().flat_map(describe_quiet));
         lines.extend(policy.iter().flat_map(|policy| describe_policy(policy, request)));
         if let Some(kept) = kept {
@@ -169,6 +166,8 @@ impl NewClusterArgs {
             "next      start the node: holdfast serve --data-dir {}{flags}",
             self.data_dir.display()
         ));
+        // The data does not record them, so a command without them would open a secured cluster.
+        lines.push("          with the old settings for addresses and security, such as --access enforced, but no --standby-of".to_owned());
         lines.push(
             "          add nodes with empty data directories: holdfast cluster add --wait NODE_API_URL"
                 .to_owned(),

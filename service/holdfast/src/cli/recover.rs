@@ -178,7 +178,9 @@ fn set_aside(dir: &Path, occupant: Option<&Occupant>) -> Result<(), Fatal> {
     }
     let kept = data_dir::set_aside(dir).map_err(|error| data_refused(&error))?;
     output::line(&format!("kept      {} (the previous data)", kept.display()))?;
-    output::line("next      start the node, and add it: holdfast cluster add --wait NODE_API_URL")
+    output::line(
+        "next      start the node; unless it is a standby, add it: holdfast cluster add --wait NODE_API_URL",
+    )
 }
 
 fn rebuild(

@@ -97,5 +97,9 @@ async fn a_recovery_sees_running_voters_without_a_credential_and_ignores_a_minor
     let recover = ["recover", "--data-dir", &dir, "--cluster-id", &old_id];
     ensure!(refusal(&shell, 4, &recover).await?.contains("still runs"));
     cluster.node_mut(1).kill()?;
-    run(&shell, &recover).await.map(drop)
+    for attempt in ["first", "repeated"] {
+        let printed = run(&shell, &recover).await?;
+        ensure!(printed.contains("--access enforced"), "the {attempt} one advises an open start: {printed}");
+    }
+    Ok(())
 }
