@@ -85,6 +85,9 @@ pub async fn run(args: SwitchoverArgs, target: ClientTarget) -> Result<(), Fatal
     for url in &args.members {
         members.push(checked_member(&successor, url, &request).await?);
     }
+    if request.force && request.quiet_ms.is_none() {
+        warn_of_unseen_sessions(&successor).await;
+    }
     let switched = successor.client().with_attempt_timeout(ATTEMPT_TIMEOUT).switch_over(&request).await;
     let view = switched.map_err(|error| failed(&successor, &error))?.value;
     output::result(format, &view, |view| output::bytes(describe(view, members.is_empty()).as_bytes()))?;
@@ -98,6 +101,17 @@ pub async fn run(args: SwitchoverArgs, target: ClientTarget) -> Result<(), Fatal
         add(&successor, &member, &cluster_id, format).await?;
     }
     Ok(())
+}
+
+/// Warns unless a limit of TTLs makes the automatic quiet period cover every session. If the standby fails, the switch reports that.
+async fn warn_of_unseen_sessions(standby: &ClusterClient) {
+    let Ok(health) = standby.client().cluster_health().await else { return };
+    if health.value.operating.is_none_or(|state| state.max_ttl_ms.is_none()) {
+        output::warning(
+            "the cluster has no max-ttl, so the quiet period does not cover a longer session that the standby lacks; \
+             if clients may have one, pass its TTL as --quiet-period",
+        );
+    }
 }
 
 fn failed(standby: &ClusterClient, error: &ClientError) -> Fatal {

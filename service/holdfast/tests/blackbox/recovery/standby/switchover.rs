@@ -326,5 +326,23 @@ async fn a_limit_of_ttls_rejects_longer_sessions_and_sets_the_quiet_period() -> 
     let forced =
         post(&standby, "switchover", json!({ "force": true, "dry_run": true })).await.expect(200).value();
     ensure!(forced["quiet_ms"] == 120_000, "{forced}");
+    ensure!(!warns_of_unseen_sessions(&standby, &[])?);
     Ok(())
+}
+
+#[tokio::test]
+async fn a_forced_switch_warns_if_its_quiet_period_can_miss_a_session() -> Result<()> {
+    let mut primary = Cluster::start(1).await?;
+    let standby = following(&primary.endpoints(), &[]).await?;
+    primary.node_mut(0).kill()?;
+    ensure!(warns_of_unseen_sessions(&standby, &[])?);
+    ensure!(!warns_of_unseen_sessions(&standby, &["--quiet-period=15m"])?);
+    Ok(())
+}
+
+fn warns_of_unseen_sessions(standby: &Cluster, flags: &[&str]) -> Result<bool> {
+    let flags = [&["--force", "--dry-run"], flags].concat();
+    let output = Shell::without_endpoint()?.run(&switchover(&standby.endpoints(), &flags))?;
+    ensure!(output.status.success(), "{output:?}");
+    Ok(String::from_utf8(output.stderr)?.contains("no max-ttl"))
 }
