@@ -88,7 +88,7 @@ pub struct FromBackup {
     pub plaintext: bool,
     /// Seconds for which the new cluster grants no session or lock, so that the leases
     /// of the old one run out. Defaults to the longest TTL plus lock delay among the
-    /// backup's sessions, and at least 30; with `move`, to 0.
+    /// backup's sessions, and at least the cluster's `max-ttl` or else 30; with `move`, to 0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0, max = 2_592_000))]
     pub quiet_seconds: Option<i32>,

@@ -19,7 +19,8 @@ pub struct RecoverySpec {
     #[schemars(length(max = 64))]
     pub confirm: Option<String>,
     /// Seconds for which the new cluster grants no session or lock. Defaults to the
-    /// longest TTL plus lock delay among the recovered sessions, and at least 30.
+    /// longest TTL plus lock delay among the recovered sessions, and at least the
+    /// cluster's `max-ttl` or else 30.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0, max = 2_592_000))]
     pub quiet_seconds: Option<i32>,

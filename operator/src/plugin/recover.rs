@@ -32,7 +32,7 @@ pub(super) struct RecoverArgs {
     /// Confirm the recovery with this ID without being asked
     #[arg(long, value_name = "ID")]
     confirm: Option<String>,
-    /// Time for which the new cluster grants no lock [default: the longest lease, and at least 30s]
+    /// Time for which the new cluster grants no lock [default: the longest known lease, and at least the cluster's max-ttl or else 30s]
     #[arg(long, value_name = "TIME", value_parser = |text: &str| duration::parse(text).map_err(|error| error.to_string()))]
     quiet_period: Option<Duration>,
     /// Secret, and the key in it, with the age identity file for an encrypted backup

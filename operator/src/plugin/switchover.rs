@@ -33,7 +33,7 @@ pub(super) struct SwitchoverArgs {
     /// Go on although this check fails
     #[arg(long, value_name = "CHECK", value_delimiter = ',', value_parser = ["access", "apis", "grants", "trust", "primary", "newest"])]
     ignore: Vec<String>,
-    /// Time for which a forced successor grants no lock [default: the longest lease, and at least 30s]
+    /// Time for which a forced successor grants no lock [default: the longest known lease, and at least the cluster's max-ttl or else 30s]
     #[arg(long, value_name = "TIME", requires = "force", value_parser = parse_time)]
     quiet_period: Option<Duration>,
     /// Secret, and the key in it, with an admin token of the primary, if the standby's token lacks that role

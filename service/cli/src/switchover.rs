@@ -42,7 +42,7 @@ pub struct SwitchoverArgs {
     )]
     ignore: Vec<SwitchCheck>,
     /// Time for which a forced successor grants no session or lock: a time such as 2m, or auto for
-    /// the longest TTL plus lock delay that the standby knows of [default: auto]
+    /// the cluster's max-ttl (30s without one), or for a longer session that the standby has [default: auto]
     #[arg(long, value_name = "TIME", requires = "force", value_parser = quiet_period)]
     quiet_period: Option<QuietMs>,
     /// Lower bound for the revisions and fencing tokens of a forced successor, if the clock may be wrong
@@ -265,6 +265,12 @@ fn describe(view: &SwitchoverView, is_alone: bool) -> String {
     if view.cluster_id.is_some() && !view.checks.is_empty() {
         if is_alone {
             lines.push("next      add voters: holdfast cluster add --wait NODE_API_URL".to_owned());
+        }
+        if !view.predecessor.kept_sessions {
+            lines.push(
+                "next      start the old members with their old settings, and list the lost writes"
+                    .to_owned(),
+            );
         }
         lines.push(
             "next      restart the old members with --standby-of and this cluster's URLs, or stop them"

@@ -5,7 +5,9 @@ use std::io;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use holdfast_core::domain::{Change, Command, Proposal, SessionSpec, SuccessionCommand, Successor};
+use holdfast_core::domain::{
+    Change, Command, Proposal, SessionSpec, Succession, SuccessionCommand, Successor,
+};
 use holdfast_core::{Member, Revision};
 use holdfast_storage::data_dir::DataDir;
 use holdfast_storage::state_db::StateDb;
@@ -128,8 +130,8 @@ impl StoppedNode {
         Ok(commands)
     }
 
-    /// Returns the leases of its state, and of the sessions that only its log has. It changes neither.
-    pub fn leases(&self) -> io::Result<OldLeases> {
+    /// Returns the leases and the succession of its state, with the changes that only its log has. It changes neither.
+    pub fn legacy(&self) -> io::Result<(OldLeases, Succession)> {
         let mut machine = load_machine(&self.state)?;
         let reader = LiveReader::new(&self.state);
         let mut batch = machine.batch(&reader);
@@ -146,8 +148,14 @@ impl StoppedNode {
             }
             Ok(())
         })?;
-        let longest = created.into_iter().max_by_key(|(_, spec)| spec.exclusion_ms());
-        Ok(old_leases(&self.state)?.with(OldLeases { longest, ..OldLeases::default() }))
+        drop(batch.finish());
+        let succession = Succession::clone(machine.succession());
+        let logged = OldLeases {
+            longest: created.into_iter().max_by_key(|(_, spec)| spec.exclusion_ms()),
+            quiet_ms: machine.operating_state().quiet_until.ms_since(machine.meta().time),
+            lease_ms_max: succession.lease_ms_max,
+        };
+        Ok((old_leases(&self.state)?.with(logged), succession))
     }
 
     /// Visits the entries of its log that its state lacks.

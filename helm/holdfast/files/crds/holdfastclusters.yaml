@@ -108,7 +108,7 @@ spec:
                         description: |-
                           Seconds for which the new cluster grants no session or lock, so that the leases
                           of the old one run out. Defaults to the longest TTL plus lock delay among the
-                          backup's sessions, and at least 30; with `move`, to 0.
+                          backup's sessions, and at least the cluster's `max-ttl` or else 30; with `move`, to 0.
                         format: int32
                         maximum: 2592000.0
                         minimum: 0.0
@@ -510,7 +510,7 @@ spec:
                         description: |-
                           Seconds for which the new cluster grants no session or lock, so that the leases
                           of the old one run out. Defaults to the longest TTL plus lock delay among the
-                          backup's sessions, and at least 30; with `move`, to 0.
+                          backup's sessions, and at least the cluster's `max-ttl` or else 30; with `move`, to 0.
                         format: int32
                         maximum: 2592000.0
                         minimum: 0.0
@@ -612,7 +612,8 @@ spec:
                   quietSeconds:
                     description: |-
                       Seconds for which the new cluster grants no session or lock. Defaults to the
-                      longest TTL plus lock delay among the recovered sessions, and at least 30.
+                      longest TTL plus lock delay among the recovered sessions, and at least the
+                      cluster's `max-ttl` or else 30.
                     format: int32
                     maximum: 2592000.0
                     minimum: 0.0
@@ -1190,7 +1191,8 @@ spec:
                       quietSeconds:
                         description: |-
                           Seconds for which a forced promotion grants no session or lock. Defaults to the
-                          longest TTL plus lock delay among the copied sessions, and at least 30.
+                          longest TTL plus lock delay among the copied sessions, and at least the
+                          cluster's `max-ttl` or else 30.
                         format: int32
                         maximum: 2592000.0
                         minimum: 0.0

@@ -22,7 +22,8 @@ use crate::domain::entry::Entry;
 use crate::domain::sessions::session::Session;
 use crate::domain::tables::key::{KeyRange, KeyReader};
 use crate::domain::{
-    Contact, EndReason, Fault, OperatingState, Replacement, Table, Tables, tables::key, tables::record,
+    Contact, EndReason, Fault, OperatingState, Predecessor, Replacement, Table, Tables, tables::key,
+    tables::record,
 };
 use crate::limits::{EXPIRE_OWNED_MAX, EXPIRE_SESSIONS_MAX, PAGE_ROWS_MAX};
 use crate::{NodeId, Revision};
@@ -38,6 +39,8 @@ pub struct Lineage {
     pub member: NodeId,
     /// Another cluster that it replaces, besides that of the backup.
     pub also_replaces: Option<String>,
+    /// The predecessors of the data that it replaces, which the backup may not know yet.
+    pub earlier: Vec<Predecessor>,
     /// The way to the old cluster, if the copy is a standby's that is promoted by force. The new cluster retires it.
     pub source: Contact,
 }
@@ -110,6 +113,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         };
         let Lineage { cluster_id, source, also_replaces, .. } = lineage;
         self.rename_cluster(cluster_id, replacement, source, also_replaces.as_deref(), lineage.revision)?;
+        self.keep_predecessors(&lineage.earlier)?;
         if !keeps_sessions && self.meta.revision < lineage.revision {
             self.inherit_revisions()?;
         }

@@ -239,6 +239,16 @@ impl Succession {
         self.predecessors.insert(0, predecessor);
         self.predecessors.truncate(PREDECESSORS_MAX);
     }
+
+    /// Adds a predecessor of other data as the oldest. A record of force prevails, because it has the way to retire that cluster.
+    fn keep_predecessor(&mut self, kept: &Predecessor) {
+        match self.predecessors.iter_mut().find(|known| known.cluster_id == kept.cluster_id) {
+            Some(known) if kept.replacement == Replacement::Forced => known.clone_from(kept),
+            Some(_) => {}
+            None => self.predecessors.push(kept.clone()),
+        }
+        self.predecessors.truncate(PREDECESSORS_MAX);
+    }
 }
 
 impl<T: Tables> View<'_, T> {
@@ -314,6 +324,7 @@ impl<T: Tables> Entry<'_, '_, T> {
                 revision,
                 member: *node,
                 also_replaces: None,
+                earlier: Vec::new(),
                 source: Contact::default(),
             };
             let mut progress = RestoreProgress::default();
@@ -372,6 +383,16 @@ impl<T: Tables> Entry<'_, '_, T> {
                 outranked_below: (replacement == Replacement::Forced).then_some(first_revision),
             });
         })
+    }
+
+    /// Records the predecessors of the data that a restore replaces.
+    pub(crate) fn keep_predecessors(&mut self, earlier: &[Predecessor]) -> Result<(), Fault> {
+        if earlier.is_empty() || self.meta.level < Level::SUCCESSION {
+            return Ok(());
+        }
+        // A cluster that has handed over never serves again.
+        let kept = earlier.iter().filter(|old| old.replacement != Replacement::Planned);
+        self.change_succession(|succession| kept.for_each(|old| succession.keep_predecessor(old)))
     }
 
     /// Records the revisions of a copy that is about to begin a new history.

@@ -285,6 +285,7 @@ fn compare_history(seed: u64) -> (History, bool) {
             choices.newest += 1;
             let lineage = Lineage {
                 also_replaces: None,
+                earlier: Vec::new(),
                 source: holdfast_core::domain::Contact::default(),
                 cluster_id: "restored".to_owned(),
                 history_id: 2,

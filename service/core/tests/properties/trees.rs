@@ -45,6 +45,7 @@ fn a_restore_leaves_a_whole_tree_without_sessions() {
             &mut replica,
             &Lineage {
                 also_replaces: None,
+                earlier: Vec::new(),
                 source: holdfast_core::domain::Contact::default(),
                 cluster_id: "new".to_owned(),
                 history_id: 7,

@@ -28,8 +28,8 @@ pub(super) struct NewClusterArgs {
     #[arg(long, value_name = "PATH")]
     pub(super) data_dir: PathBuf,
     /// Time for which the new cluster grants no session or lock, so that the leases of the old one
-    /// run out: a time such as 2m, or auto for the longest TTL plus lock delay among the copied
-    /// and the replaced sessions, and at least 30s
+    /// run out: a time such as 2m, or auto for the cluster's max-ttl (30s without one), or
+    /// for a longer TTL plus lock delay among the copied and the replaced sessions
     #[arg(long, env = "HOLDFAST_QUIET_PERIOD", value_name = "TIME", value_parser = quiet_period)]
     pub(super) quiet_period: Option<QuietPeriod>,
     /// Lower bound for new revisions and fencing tokens. They are normally derived from the
@@ -137,7 +137,7 @@ impl NewClusterArgs {
             ),
             (false, RestoreKind::Backup) => (
                 format!("every revision and fencing token issued before{since}"),
-                "; if the source has stopped for good, --move continues just above it",
+                "; if no client has used the source since this file was made, --move continues just above it",
             ),
             (false, _) => ("every revision and fencing token issued before".to_owned(), ""),
         };

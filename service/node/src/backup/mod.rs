@@ -19,6 +19,7 @@ mod pack;
 mod promote;
 mod quiet;
 mod recover;
+mod replaced;
 mod restore;
 #[cfg(test)]
 mod restore_test;

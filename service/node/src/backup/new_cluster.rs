@@ -23,7 +23,7 @@ use holdfast_storage::sticky_error::StorageError;
 use jiff::Timestamp;
 
 use crate::backup::etcd::EtcdSummary;
-use crate::backup::quiet::ReplacedLeases;
+use crate::backup::replaced::ReplacedData;
 use crate::backup::{BackupItem, BackupSummary, Manifest, Quiet, QuietPeriod, RestoreError};
 
 /// The highest revision at which a restored cluster starts. The 2^48 that remain last nine years at a million a second.
@@ -143,7 +143,7 @@ pub(super) struct NewCluster<'a> {
     cluster_id: String,
     /// The cluster of the data that the directory replaces.
     replaced_cluster: Option<String>,
-    pub(super) replaced_leases: ReplacedLeases,
+    pub(super) replaced: ReplacedData,
     /// As [`Lineage::source`].
     pub(super) source: Contact,
 }
@@ -170,7 +170,7 @@ impl<'a> NewCluster<'a> {
             identity,
             cluster_id,
             replaced_cluster,
-            replaced_leases: ReplacedLeases::None,
+            replaced: ReplacedData::default(),
             source: Contact::default(),
         })
     }
@@ -196,6 +196,7 @@ impl<'a> NewCluster<'a> {
             revision: self.request.first_revision(last, taken)?,
             member: self.identity.node_id,
             also_replaces: self.replaced_cluster.clone(),
+            earlier: self.replaced.predecessors.clone(),
             source: self.source.clone(),
         })
     }
@@ -238,14 +239,14 @@ impl<'a> NewCluster<'a> {
         leases: OldLeases,
         checksum: [u8; 32],
     ) -> Result<Restoration, RestoreError> {
-        let Self { request, state, directory, identity, cluster_id, replaced_leases, .. } = self;
+        let Self { request, state, directory, identity, cluster_id, replaced, .. } = self;
         let apply =
             |command| raft::apply_to_restored(&state, identity.node_id, command).map_err(RestoreError::Rows);
         if let Some(fingerprint) = request.encryption.key() {
             apply(Command::SetEncryptionKey { fingerprint })?;
         }
         let inherited_ms = leases.quiet_ms;
-        let quiet = request.quiet.resolve(leases, replaced_leases);
+        let quiet = request.quiet.resolve(leases, replaced.leases);
         // Without a quiet period, the cluster stays at the level of the copy.
         if quiet.period_ms != inherited_ms && !seeded_bugs::active(SeededBug::QuietPeriodSkipped) {
             apply(Command::Operate(OperatingCommand::Quiet { period_ms: quiet.period_ms }))?;
@@ -283,7 +284,7 @@ impl RestoreRequest<'_> {
     }
 
     /// Opens the readable states of the data that is being replaced.
-    fn replaced_states(&self) -> impl Iterator<Item = StateDb> + use<> {
+    pub(super) fn replaced_states(&self) -> impl Iterator<Item = StateDb> + use<> {
         let states = std::fs::read_dir(self.data_dir.join("state")).ok().filter(|_| self.replace);
         states
             .into_iter()

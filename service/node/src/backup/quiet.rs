@@ -5,9 +5,6 @@ use std::time::Duration;
 use holdfast_core::SessionId;
 use holdfast_core::domain::SessionSpec;
 use holdfast_raft::OldLeases;
-use holdfast_storage::data_dir::Occupant;
-
-use crate::backup::{RestoreRequest, Survivor};
 
 /// The shortest automatic period. The copy may lack the sessions that began last, and this is twice their default TTL.
 const AUTOMATIC_MS_MIN: u64 = 30_000;
@@ -40,28 +37,11 @@ pub struct Quiet {
 /// The leases of the data that a restore replaces. They include those that began after the backup.
 #[derive(Debug, Default)]
 pub(super) enum ReplacedLeases {
-    /// There is no such data, or the quiet period does not depend on it.
+    /// There is no such data.
     #[default]
     None,
     Known(OldLeases),
     Unreadable,
-}
-
-impl ReplacedLeases {
-    /// Reads them, before the restore locks the directory. Blocks.
-    pub(super) fn of(request: &RestoreRequest<'_>) -> Self {
-        if !request.replace || request.quiet != QuietPeriod::Automatic {
-            return Self::None;
-        }
-        match Occupant::of(request.data_dir) {
-            Ok(Some(Occupant::Node(node))) if node.cluster_id.is_some() => {
-                let leases = Survivor::open(request, &node).ok().and_then(|survivor| survivor.leases().ok());
-                leases.map_or(Self::Unreadable, Self::Known)
-            }
-            Ok(Some(Occupant::Unusable(_))) | Err(_) => Self::Unreadable,
-            Ok(Some(Occupant::Node(_) | Occupant::Restored(..)) | None) => Self::None,
-        }
-    }
 }
 
 impl QuietPeriod {
@@ -80,6 +60,7 @@ impl QuietPeriod {
     }
 
     pub(super) fn resolve(self, leases: OldLeases, replaced: ReplacedLeases) -> Quiet {
+        let replaced = if self == Self::Automatic { replaced } else { ReplacedLeases::None };
         let misses_replaced = matches!(replaced, ReplacedLeases::Unreadable);
         let OldLeases { longest, quiet_ms, lease_ms_max } =
             if let ReplacedLeases::Known(replaced) = replaced { leases.with(replaced) } else { leases };

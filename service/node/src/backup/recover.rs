@@ -3,6 +3,7 @@
 use std::io;
 use std::path::Path;
 
+use holdfast_core::domain::Succession;
 use holdfast_raft::{EntryId, OldLeases, StoppedNode};
 use holdfast_runtime::exit::Fatal;
 use holdfast_storage::data_dir::{DataDir, ExpectedIdentity, NodeIdentity, Restored};
@@ -66,9 +67,9 @@ impl Survivor {
         Ok(self.node.successor()?.map(|successor| successor.cluster_id))
     }
 
-    /// Returns the leases that its cluster may have granted. Blocks.
-    pub(super) fn leases(&self) -> io::Result<OldLeases> {
-        self.node.leases()
+    /// Returns the leases that its cluster may have granted, and its succession. Blocks.
+    pub(super) fn legacy(&self) -> io::Result<(OldLeases, Succession)> {
+        self.node.legacy()
     }
 
     /// Replaces its directory by that of a new cluster with all of its data. Blocks.

@@ -14,7 +14,7 @@ use sha2::{Digest, Sha256};
 
 use crate::backup::compression::decompress;
 use crate::backup::new_cluster::NewCluster;
-use crate::backup::quiet::ReplacedLeases;
+use crate::backup::replaced::ReplacedData;
 use crate::backup::unpack::read;
 use crate::backup::{BackupItem, Manifest, QuietPeriod, Restoration, RestoreError, RestoreRequest, etcd};
 
@@ -47,7 +47,7 @@ pub fn restore(
         }
     };
     let was_encrypted = backup.as_ref().is_some_and(|backup| backup.manifest.encrypted_at_rest);
-    let replaced_leases = ReplacedLeases::of(request);
+    let replaced = ReplacedData::of(request);
     let mut new = match NewCluster::begin(request, was_encrypted) {
         Err(RestoreError::Taken(Occupant::Restored(node, restored)))
             if request.is_met_by(checksum, &node, &restored) =>
@@ -56,7 +56,7 @@ pub fn restore(
         }
         new => new?,
     };
-    new.replaced_leases = replaced_leases;
+    new.replaced = replaced;
 
     let file = decompress(open()?)?;
     let copying = |bytes| progress(RestoreStage::Copying, bytes);

@@ -146,6 +146,7 @@ fn a_restored_directory_matches_an_in_memory_restore() {
         let found = tables_in(&paths.data_dir);
         let lineage = Lineage {
             also_replaces: None,
+            earlier: Vec::new(),
             source: holdfast_core::domain::Contact::default(),
             cluster_id: restoration.cluster_id,
             history_id: Machine::load(&found).unwrap().meta().history_id,

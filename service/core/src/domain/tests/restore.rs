@@ -20,6 +20,7 @@ fn lineage() -> Lineage {
     let member = NodeId::new(99).unwrap();
     Lineage {
         also_replaces: None,
+        earlier: Vec::new(),
         source: crate::domain::Contact::default(),
         cluster_id: "restored".to_owned(),
         history_id: 8,

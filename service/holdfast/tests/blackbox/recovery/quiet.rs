@@ -120,6 +120,8 @@ async fn the_automatic_period_covers_the_sessions_of_the_replaced_directory() ->
         let restore = ["restore", &file, "--data-dir", &dir, "--force", "--quiet-period", "auto"];
         let text = run(&Shell::without_endpoint()?, &restore).await?;
         ensure!(text.contains("in the first 10m20s after") && text.contains("session later"), "{text}");
+        let text = run(&Shell::without_endpoint()?, &restore).await?;
+        ensure!(text.contains("in the first 10m20s after"), "a repeated restore shortens it: {text}");
     }
     Ok(())
 }

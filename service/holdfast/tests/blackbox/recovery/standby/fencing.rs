@@ -164,6 +164,30 @@ async fn a_forced_successor_retires_a_cluster_that_was_recovered_without_knowing
 }
 
 #[tokio::test]
+async fn a_forced_successor_that_is_rolled_back_to_an_older_backup_still_retires_the_old_primary()
+-> Result<()> {
+    let mut regions = Regions::start().await?;
+    let backup = regions.scratch.path().join("backup").display().to_string();
+    let admin = regions.primary.shell()?.with_env("HOLDFAST_TOKEN", regions.primary.security().admin_token());
+    run(&admin, &["backup", &backup]).await?;
+    regions.primary.node_mut(0).kill()?;
+    regions.administer_standby(&switchover(&regions.standby.endpoints(), &["--force"])).await?;
+
+    let node = regions.standby.node_mut(0);
+    node.kill()?;
+    let dir = node.data_dir().display().to_string();
+    // The second one replaces only the result of the first.
+    for _ in 0..2 {
+        let restore = ["restore", &backup, "--data-dir", &dir, "--force", "--quiet-period=auto"];
+        run(&Shell::without_endpoint()?, &restore).await?;
+    }
+    node.set_args(Vec::new());
+    node.start()?;
+    put(&regions.standby.admin()?, "key", "new").await?;
+    regions.check_primary_returns_retired().await
+}
+
+#[tokio::test]
 async fn a_copy_that_was_promoted_by_force_needs_none_either() -> Result<()> {
     let mut regions = Regions::start().await?;
     regions.primary.node_mut(0).kill()?;
