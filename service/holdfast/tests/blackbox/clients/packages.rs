@@ -118,11 +118,11 @@ async fn python_examples((page, prefix): (&str, &str)) -> Result<()> {
 
 #[tokio::test]
 #[ignore = "needs an outside program: make test-ecosystem"]
-async fn a_go_module_outside_the_checkout_and_a_shell_run_the_examples() -> Result<()> {
-    try_join_all(PAGES.map(go_and_shell_examples)).await.map(drop)
+async fn a_go_module_outside_the_checkout_runs_the_examples() -> Result<()> {
+    try_join_all(PAGES.map(go_examples)).await.map(drop)
 }
 
-async fn go_and_shell_examples((page, prefix): (&str, &str)) -> Result<()> {
+async fn go_examples((page, prefix): (&str, &str)) -> Result<()> {
     let project = Project::new().await?;
     let go = examples(page, "go")?;
     ensure!(
@@ -141,7 +141,23 @@ async fn go_and_shell_examples((page, prefix): (&str, &str)) -> Result<()> {
         project.sh(script).await?,
         format!("held: true\nleader: 10.0.0.7:8080\ntheme set: true\n{prefix}theme forest\nready\n")
     );
+    Ok(())
+}
 
+#[tokio::test]
+#[ignore = "needs an outside program: make test-ecosystem"]
+async fn a_shell_holds_a_lock_across_steps_as_in_the_examples() -> Result<()> {
+    let pages = [
+        "docs/guides/locks.md",
+        "tests/fixtures/eb45051/examples.md",
+        "tests/fixtures/fbbdfd7f/examples.md",
+        "tests/fixtures/295b785a/examples.md",
+    ];
+    try_join_all(pages.map(shell_example)).await.map(drop)
+}
+
+async fn shell_example(page: &str) -> Result<()> {
+    let project = Project::new().await?;
     let steps = examples(page, "sh")?.into_iter().find(|example| example.contains("lock acquire"));
     let steps = steps.context("there is an example of `lock acquire`")?.replace("./deploy", "echo deploy");
     let printed = project.sh(&steps).await?;
