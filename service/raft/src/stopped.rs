@@ -24,6 +24,14 @@ use crate::{EntryId, OldLeases, StartError, old_leases};
 /// The rows that are copied with one write.
 const COPY_BYTES: usize = 1 << 20;
 
+/// The facts about a cluster that a new one needs, if it replaces that cluster's data.
+#[derive(Debug)]
+pub struct Legacy {
+    pub leases: OldLeases,
+    pub succession: Succession,
+    pub revision: Revision,
+}
+
 /// The open log and state of a stopped node.
 pub struct StoppedNode {
     log: LogStore,
@@ -130,8 +138,8 @@ impl StoppedNode {
         Ok(commands)
     }
 
-    /// Returns the leases and the succession of its state, with the changes that only its log has. It changes neither.
-    pub fn legacy(&self) -> io::Result<(OldLeases, Succession)> {
+    /// Returns the legacy of its state, with the changes that only its log has. It changes neither.
+    pub fn legacy(&self) -> io::Result<Legacy> {
         let mut machine = load_machine(&self.state)?;
         let reader = LiveReader::new(&self.state);
         let mut batch = machine.batch(&reader);
@@ -155,7 +163,8 @@ impl StoppedNode {
             quiet_ms: machine.operating_state().quiet_until.ms_since(machine.meta().time),
             lease_ms_max: succession.lease_ms_max,
         };
-        Ok((old_leases(&self.state)?.with(logged), succession))
+        let leases = old_leases(&self.state)?.with(logged);
+        Ok(Legacy { leases, succession, revision: machine.meta().revision })
     }
 
     /// Visits the entries of its log that its state lacks.

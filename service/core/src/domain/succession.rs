@@ -79,6 +79,12 @@ impl Predecessor {
     fn rival_suffix(&self) -> String {
         format!(".{:08x}", crc32c::crc32c(self.cluster_id.as_bytes()))
     }
+
+    /// Returns the rank among this cluster's successors of one that has this record and is at `revision`. A forced successor keeps
+    /// the rank of its takeover, because a restore raises its revision but must not change which of two rivals stays.
+    fn rank(&self, revision: Revision) -> Revision {
+        self.outranked_below.unwrap_or(revision)
+    }
 }
 
 /// The way in which a cluster was replaced. Add variants only at the end.
@@ -205,17 +211,21 @@ impl Succession {
     #[must_use]
     pub fn is_outranked_by(&self, name: &str, revision: Revision) -> bool {
         let Some(rest) = name.strip_prefix(RIVALS) else { return false };
-        let below = self.predecessors.iter().find_map(|old| rest.strip_suffix(&old.rival_suffix()));
-        below.and_then(|below| below.parse().ok()).is_some_and(|below| revision < Revision::new(below))
+        self.predecessors.iter().any(|old| {
+            let below = rest.strip_suffix(&old.rival_suffix()).and_then(|below| below.parse().ok());
+            below.is_some_and(|below| old.rank(revision) < Revision::new(below))
+        })
     }
 
-    /// Returns whether this cluster must end because `rival` has replaced `old` by force, which this one has replaced too.
+    /// Returns whether this cluster, at `revision`, must end because `rival` has replaced `old` by force at the revision `rival_rank`.
     /// Of two standbys, the later one stays. A restored copy cannot call its rival, so it always ends, unless it has replaced that too.
     #[must_use]
-    pub fn yields_to(&self, rival: &str, old: &str, is_earlier: bool) -> bool {
+    pub fn yields_to(&self, rival: &str, old: &str, rival_rank: Revision, revision: Revision) -> bool {
         let find = |cluster_id: &str| self.predecessors.iter().find(|it| it.cluster_id == cluster_id);
         let is_restored = |shared: &Predecessor| shared.replacement == Replacement::Restored;
-        find(old).is_some_and(|shared| is_earlier || (is_restored(shared) && find(rival).is_none()))
+        find(old).is_some_and(|shared| {
+            shared.rank(revision) < rival_rank || (is_restored(shared) && find(rival).is_none())
+        })
     }
 
     /// Returns the successor, if this node is to take over as that.
@@ -240,10 +250,13 @@ impl Succession {
         self.predecessors.truncate(PREDECESSORS_MAX);
     }
 
-    /// Adds a predecessor of other data as the oldest. A record of force prevails, because it has the way to retire that cluster.
+    /// Adds a predecessor of other data as the oldest. The latest record of force prevails: it has the way to retire that cluster.
     fn keep_predecessor(&mut self, kept: &Predecessor) {
+        let prevails = |known: &Predecessor| {
+            kept.replacement == Replacement::Forced && kept.outranked_below >= known.outranked_below
+        };
         match self.predecessors.iter_mut().find(|known| known.cluster_id == kept.cluster_id) {
-            Some(known) if kept.replacement == Replacement::Forced => known.clone_from(kept),
+            Some(known) if prevails(known) => known.clone_from(kept),
             Some(_) => {}
             None => self.predecessors.push(kept.clone()),
         }

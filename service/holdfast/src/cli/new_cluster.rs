@@ -176,7 +176,7 @@ impl NewClusterArgs {
     }
 }
 
-fn describe_quiet(Quiet { period_ms, longest, misses_replaced, covers_unseen, .. }: &Quiet) -> Vec<String> {
+fn describe_quiet(Quiet { period_ms, longest, covers_unseen, .. }: &Quiet) -> Vec<String> {
     if *period_ms == 0 {
         return Vec::new();
     }
@@ -189,9 +189,6 @@ fn describe_quiet(Quiet { period_ms, longest, misses_replaced, covers_unseen, ..
         lines.push(format!(
             "          the longest lease, with its lock delay, is {lease}: session {id}{name}"
         ));
-    }
-    if *misses_replaced {
-        lines.push("          the replaced data is unreadable, so its sessions are unknown".to_owned());
     }
     if !covers_unseen {
         lines.push(

@@ -195,7 +195,8 @@ fn rebuild(
             let earlier =
                 args.cluster_id.as_ref().and_then(|id| earlier_rebuild(id, request, &node, &restored));
             let done = format!("{dir} already has a new cluster that was never started; nothing was changed");
-            let other = "it was made from other data or with other flags; to start over, use the directory that it replaced";
+            let other = "it was made from other data or with other flags; start it, or to start over, put back the data that it \
+                         replaced, which is in a folder before-restore-N";
             let earlier =
                 earlier.ok_or_else(|| Fatal::new(ExitReason::Conflict, format!("{done}; {other}")))?;
             return output::bytes(format!("{done}\n{}", args.cluster.describe(&earlier, request)).as_bytes());

@@ -122,6 +122,13 @@ pub(super) fn restore_file(
     let restored =
         restored.map_err(|error| cluster.failed(&error, advice, || unusable("restore", file, &error)))?;
     output::bytes((describe_source(&restored, request) + &cluster.describe(&restored, request)).as_bytes())?;
+    if restored.replaced_unreadable {
+        output::warning(
+            "the replaced data is damaged or needs another key, so the new cluster does not wait for its sessions, and does not retire \
+             an old primary that it had replaced by force; repeat the restore with the old key in --encryption-key-file, or on a node \
+             with readable data",
+        );
+    }
     if restored.was_secured() {
         output::warning(
             "the old cluster was secured; a node that starts without --access enforced opens its data to any client",

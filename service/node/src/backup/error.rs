@@ -20,8 +20,8 @@ pub enum RestoreError {
     Backup(#[from] BackupError),
     /// The request does not say whether to encrypt the data of a cluster that did.
     #[error(
-        "its cluster, or the directory that it replaces, has encrypted data; give --encryption-key-file, with any key, \
-         or --plaintext to store the data unencrypted"
+        "its cluster, or the directory that it replaces, has encrypted data; give --encryption-key-file, \
+         or --plaintext to store the data unencrypted; in both cases, give the key file of a replaced directory if you have it"
     )]
     EncryptionUnspecified,
     /// A promotion has read the backup of a member.

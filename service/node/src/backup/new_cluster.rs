@@ -23,7 +23,7 @@ use holdfast_storage::sticky_error::StorageError;
 use jiff::Timestamp;
 
 use crate::backup::etcd::EtcdSummary;
-use crate::backup::replaced::ReplacedData;
+use crate::backup::replaced::{ReplacedData, predecessors_with_rivals};
 use crate::backup::{BackupItem, BackupSummary, Manifest, Quiet, QuietPeriod, RestoreError};
 
 /// The highest revision at which a restored cluster starts. The 2^48 that remain last nine years at a million a second.
@@ -108,6 +108,8 @@ pub struct Restoration {
     pub policy: Option<Arc<Policy>>,
     /// The quiet period. `None` if the restore is an earlier one.
     pub quiet: Option<Quiet>,
+    /// Whether it has replaced data that it could not read.
+    pub replaced_unreadable: bool,
 }
 
 impl Restoration {
@@ -129,6 +131,7 @@ impl Restoration {
             earlier: true,
             policy: None,
             quiet: None,
+            replaced_unreadable: false,
         }
     }
 }
@@ -193,7 +196,7 @@ impl<'a> NewCluster<'a> {
         Ok(Lineage {
             cluster_id: self.cluster_id.clone(),
             history_id: new_history_id(),
-            revision: self.request.first_revision(last, taken)?,
+            revision: self.request.first_revision(last, taken, self.replaced.revision)?,
             member: self.identity.node_id,
             also_replaces: self.replaced_cluster.clone(),
             earlier: self.replaced.predecessors.clone(),
@@ -211,13 +214,13 @@ impl<'a> NewCluster<'a> {
         let leases = raft::old_leases(&self.state).map_err(RestoreError::Rows)?;
         let last = raft::revision_of(&self.state).map_err(RestoreError::Rows)?;
         let mut lineage = self.lineage(last, manifest.and_then(|manifest| manifest.made_at.parse().ok()))?;
+        let succession = raft::stored_succession(&self.state).map_err(RestoreError::Rows)?;
+        lineage.earlier.splice(..0, predecessors_with_rivals(&succession));
         if kind == RestoreKind::Switchover {
             let history_id = raft::history_if_retired(&self.state).map_err(RestoreError::Rows)?;
             lineage.history_id =
                 history_id.ok_or_else(|| RestoreError::NotRetired { cluster_id: "ID".to_owned() })?;
-            if let Some(successor) =
-                &raft::stored_succession(&self.state).map_err(RestoreError::Rows)?.successor
-            {
+            if let Some(successor) = &succession.successor {
                 return Err(RestoreError::HasSuccessor { successor: successor.cluster_id.clone() });
             }
             // Only a copy from a running standby has a way to its primary.
@@ -268,6 +271,7 @@ impl<'a> NewCluster<'a> {
             earlier: false,
             policy,
             quiet: Some(quiet),
+            replaced_unreadable: replaced.is_unreadable,
         })
     }
 }
@@ -293,18 +297,25 @@ impl RestoreRequest<'_> {
             .filter_map(|entry| StateDb::open_checkpoint(&entry.path()).ok())
     }
 
-    /// Returns a revision above those of the data that is being replaced, if that is readable. Its state may lag behind its log.
-    fn above_replaced(&self) -> Option<Revision> {
-        let revision = self.replaced_states().filter_map(|state| raft::revision_of(&state).ok()).max()?;
+    /// Returns a revision above those of the data that is being replaced, which had reached `known`. If its log is damaged, a state may
+    /// still be readable, but lags.
+    fn above_replaced(&self, known: Option<Revision>) -> Option<Revision> {
+        let of_states = self.replaced_states().filter_map(|state| raft::revision_of(&state).ok());
+        let revision = of_states.chain(known).max()?;
         Some(Revision::new(revision.as_u64() + REVISIONS_OF_MOVE))
     }
 
     /// Returns the first revision of a cluster restored from a backup at revision `backup`.
-    fn first_revision(&self, backup: Revision, taken: Option<Timestamp>) -> Result<Revision, RestoreError> {
+    fn first_revision(
+        &self,
+        backup: Revision,
+        taken: Option<Timestamp>,
+        replaced: Option<Revision>,
+    ) -> Result<Revision, RestoreError> {
         if seeded_bugs::active(SeededBug::RestoreKeepsRevision) {
             return Ok(backup);
         }
-        let at_least = self.revision_min.max(self.above_replaced().unwrap_or_default());
+        let at_least = self.revision_min.max(self.above_replaced(replaced).unwrap_or_default());
         if self.is_move {
             return within_limit(Revision::new(backup.as_u64() + REVISIONS_OF_MOVE).max(at_least));
         }

@@ -28,26 +28,14 @@ pub struct Quiet {
     pub period_ms: u64,
     /// The known session with the longest TTL and lock delay.
     pub longest: Option<(SessionId, SessionSpec)>,
-    /// Whether an automatic period lacks the sessions of the replaced data, because that is unreadable.
-    pub misses_replaced: bool,
     /// Whether it lasts as long as the old cluster's limit of leases, and so covers the sessions that no copy has.
     pub covers_unseen: bool,
-}
-
-/// The leases of the data that a restore replaces. They include those that began after the backup.
-#[derive(Debug, Default)]
-pub(super) enum ReplacedLeases {
-    /// There is no such data.
-    #[default]
-    None,
-    Known(OldLeases),
-    Unreadable,
 }
 
 impl QuietPeriod {
     /// Returns the period for a state that replaces no other data.
     pub(crate) fn for_leases(self, leases: OldLeases) -> Quiet {
-        self.resolve(leases, ReplacedLeases::None)
+        self.resolve(leases, OldLeases::default())
     }
 
     /// Returns whether the new cluster is asked to wait for old leases.
@@ -59,11 +47,10 @@ impl QuietPeriod {
         }
     }
 
-    pub(super) fn resolve(self, leases: OldLeases, replaced: ReplacedLeases) -> Quiet {
-        let replaced = if self == Self::Automatic { replaced } else { ReplacedLeases::None };
-        let misses_replaced = matches!(replaced, ReplacedLeases::Unreadable);
+    /// Returns the period for a state with these leases. Those of the `replaced` data include the ones that began after the backup.
+    pub(super) fn resolve(self, leases: OldLeases, replaced: OldLeases) -> Quiet {
         let OldLeases { longest, quiet_ms, lease_ms_max } =
-            if let ReplacedLeases::Known(replaced) = replaced { leases.with(replaced) } else { leases };
+            if self == Self::Automatic { leases.with(replaced) } else { leases };
         let period_ms = match self {
             Self::Unspecified => quiet_ms,
             Self::Automatic => {
@@ -72,11 +59,6 @@ impl QuietPeriod {
             }
             Self::For(period) => u64::try_from(period.as_millis()).unwrap_or(u64::MAX),
         };
-        Quiet {
-            period_ms,
-            longest,
-            misses_replaced,
-            covers_unseen: lease_ms_max.is_some_and(|max| max <= period_ms),
-        }
+        Quiet { period_ms, longest, covers_unseen: lease_ms_max.is_some_and(|max| max <= period_ms) }
     }
 }

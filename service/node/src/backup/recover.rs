@@ -3,8 +3,7 @@
 use std::io;
 use std::path::Path;
 
-use holdfast_core::domain::Succession;
-use holdfast_raft::{EntryId, OldLeases, StoppedNode};
+use holdfast_raft::{EntryId, Legacy, StoppedNode};
 use holdfast_runtime::exit::Fatal;
 use holdfast_storage::data_dir::{DataDir, ExpectedIdentity, NodeIdentity, Restored};
 use jiff::Timestamp;
@@ -67,8 +66,8 @@ impl Survivor {
         Ok(self.node.successor()?.map(|successor| successor.cluster_id))
     }
 
-    /// Returns the leases that its cluster may have granted, and its succession. Blocks.
-    pub(super) fn legacy(&self) -> io::Result<(OldLeases, Succession)> {
+    /// Returns what a cluster that replaces its data must know. Blocks.
+    pub(super) fn legacy(&self) -> io::Result<Legacy> {
         self.node.legacy()
     }
 

@@ -1,48 +1,88 @@
-//! The duties that a restore takes over from the directory that it replaces: to wait for its leases, and to retire the clusters that it
-//! was retiring. The backup can be older than both.
+//! The duties that a restore takes over from the directory that it replaces: to wait for its leases, to stay above its revisions, and to
+//! retire the clusters that it was retiring. The backup can be older than all of them.
 
-use holdfast_core::domain::{Predecessor, Succession};
-use holdfast_raft::{self as raft, OldLeases};
-use holdfast_storage::data_dir::Occupant;
+use holdfast_core::Revision;
+use holdfast_core::domain::{Predecessor, Replacement, Succession};
+use holdfast_raft::{self as raft, Legacy, OldLeases};
+use holdfast_storage::data_dir::{Occupant, replaced_by_restore};
 
-use crate::backup::quiet::ReplacedLeases;
 use crate::backup::{RestoreRequest, Survivor};
+use crate::standby::url_like;
 
-/// The leases and the predecessors of replaced data.
+/// All that is known of replaced data.
 #[derive(Debug, Default)]
 pub(super) struct ReplacedData {
-    pub(super) leases: ReplacedLeases,
+    pub(super) leases: OldLeases,
     pub(super) predecessors: Vec<Predecessor>,
+    pub(super) revision: Option<Revision>,
+    /// Whether there is data of which nothing is known.
+    pub(super) is_unreadable: bool,
 }
 
 impl ReplacedData {
-    /// Reads them, before the restore locks the directory. Blocks.
+    /// Reads it, before the restore locks the directory. Blocks.
     pub(super) fn of(request: &RestoreRequest<'_>) -> Self {
-        if !request.replace {
-            return Self::default();
+        let mut replaced = Self::default();
+        if request.replace {
+            replaced.read(request);
         }
-        let legacy = match Occupant::of(request.data_dir) {
+        replaced
+    }
+
+    fn read(&mut self, request: &RestoreRequest<'_>) {
+        match Occupant::of(request.data_dir) {
             Ok(Some(Occupant::Node(node))) if node.cluster_id.is_some() => {
-                Survivor::open(request, &node).ok().and_then(|survivor| survivor.legacy().ok())
+                self.add(Survivor::open(request, &node).ok().and_then(|survivor| survivor.legacy().ok()));
             }
-            // An earlier restore has taken those duties over, so a repeated one must not drop them.
-            Ok(Some(Occupant::Restored(..))) => legacy_of_restored(request),
-            Ok(Some(Occupant::Unusable(_))) | Err(_) => None,
-            Ok(Some(Occupant::Node(_)) | None) => return Self::default(),
-        };
-        match legacy {
-            Some((leases, succession)) => {
-                Self { leases: ReplacedLeases::Known(leases), predecessors: succession.predecessors }
+            Ok(Some(Occupant::Restored(..))) => {
+                self.add(legacy_of_restored(request));
+                // The earlier restore may have had no quiet period, or the wrong key. Its repetition must do no worse than a first one.
+                if let Some(data_dir) = &replaced_by_restore(request.data_dir) {
+                    self.read(&RestoreRequest { data_dir, ..request.clone() });
+                }
             }
-            None => Self { leases: ReplacedLeases::Unreadable, predecessors: Vec::new() },
+            Ok(Some(Occupant::Unusable(_))) | Err(_) => self.add(None),
+            Ok(Some(Occupant::Node(_)) | None) => {}
         }
+    }
+
+    fn add(&mut self, legacy: Option<Legacy>) {
+        let Some(Legacy { leases, succession, revision }) = legacy else {
+            self.is_unreadable = true;
+            return;
+        };
+        self.leases = self.leases.clone().with(leases);
+        self.predecessors.extend(predecessors_with_rivals(&succession));
+        self.revision = self.revision.max(Some(revision));
     }
 }
 
+/// Returns the predecessors for a restored cluster. That forgets the standbys, which may be other successors of a cluster that was
+/// replaced by force, so their addresses join those of that cluster.
+pub(super) fn predecessors_with_rivals(succession: &Succession) -> Vec<Predecessor> {
+    let mut predecessors = succession.predecessors.clone();
+    for old in predecessors.iter_mut().filter(|old| old.replacement == Replacement::Forced) {
+        let endpoints = &mut old.contact.endpoints;
+        if endpoints.is_empty() {
+            continue;
+        }
+        for api in succession.standbys.iter().filter_map(|standby| standby.api.as_ref()) {
+            let url = url_like(endpoints, api);
+            if !endpoints.contains(&url) {
+                endpoints.push(url);
+            }
+        }
+    }
+    predecessors
+}
+
 /// Reads a directory that was never started, and so has one state and no log.
-fn legacy_of_restored(request: &RestoreRequest<'_>) -> Option<(OldLeases, Succession)> {
+fn legacy_of_restored(request: &RestoreRequest<'_>) -> Option<Legacy> {
     let state = request.replaced_states().next()?.unlock(&request.old_keys).ok()?;
-    let leases = raft::old_leases(&state).ok()?;
     let succession = raft::stored_succession(&state).ok()?;
-    Some((leases, Succession::clone(&succession)))
+    Some(Legacy {
+        leases: raft::old_leases(&state).ok()?,
+        succession: Succession::clone(&succession),
+        revision: raft::revision_of(&state).ok()?,
+    })
 }

@@ -112,7 +112,7 @@ impl Service {
         let mut view = ReplacedView::default();
         let succession = Arc::clone(&self.lineage().succession);
         let is_outranked = notice.outranked_below.map(Revision::new).is_some_and(|below| {
-            succession.yields_to(&notice.successor.cluster_id, &notice.cluster_id, self.revision() < below)
+            succession.yields_to(&notice.successor.cluster_id, &notice.cluster_id, below, self.revision())
         });
         let is_named = |own: &String| !self.raft.is_standby() && (*own == notice.cluster_id || is_outranked);
         let Some(own) = self.cluster_id().filter(is_named) else { return self.revised(view) };

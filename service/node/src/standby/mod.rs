@@ -34,7 +34,7 @@ pub(crate) use self::checks::Checks;
 pub(crate) use self::fence::retire_predecessors;
 pub(crate) use self::poll::follow;
 pub(crate) use self::primary::{
-    contact_of_primary, find_promoted_standby, primary_client, primary_endpoints,
+    contact_of_primary, find_promoted_standby, primary_client, primary_endpoints, url_like,
 };
 use self::problem::Problem;
 pub(crate) use self::start_over::{follow_successor, is_replaced_member, log_start_over};

@@ -27,7 +27,7 @@ const CA_BYTES_MAX: u64 = 1 << 20;
 const SEARCH_PERIOD: Duration = Duration::from_secs(1);
 
 /// Returns the URL for an API address, with the scheme of these endpoints.
-pub(super) fn url_like(endpoints: &[String], api: &str) -> String {
+pub(crate) fn url_like(endpoints: &[String], api: &str) -> String {
     let is_secure = endpoints.iter().any(|url| url.starts_with("https://"));
     format!("{}://{api}", if is_secure { "https" } else { "http" })
 }

@@ -21,7 +21,7 @@ use bytes::Bytes;
 use holdfast_core::NodeId;
 use parking_lot::Mutex;
 pub use repair::{Repair, RepairError};
-pub use restoring::{AwaitedHandover, NewDirectory, Occupant, RestoreTarget, Restored};
+pub use restoring::{AwaitedHandover, NewDirectory, Occupant, RestoreTarget, Restored, replaced_by_restore};
 use rustix::fs::FlockOperation;
 use serde::{Deserialize, Serialize};
 pub use standby::StandbyMarker;

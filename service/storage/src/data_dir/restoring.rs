@@ -11,6 +11,7 @@ use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use holdfast_core::NodeId;
 use rustix::fs::{CWD, RenameFlags};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -33,6 +34,27 @@ pub struct Restored {
     pub backup: [u8; 32],
     /// The first revision of the restored cluster.
     pub revision: u64,
+}
+
+/// The file that names the node whose data a restore has replaced, kept until the restored node first starts.
+const REPLACED_NODE: &str = "REPLACED_NODE";
+const REPLACED_RECORD: RecordKind = RecordKind { what: "replaced node", version: 1 };
+
+/// Returns the folder with the data that was in use before one or more restores made this directory, if it still exists.
+pub fn replaced_by_restore(root: &Path) -> Option<PathBuf> {
+    let replaced = last_started_node(root)?;
+    let holds_it =
+        |kept: &PathBuf| matches!(occupant(kept), Ok(Some(Occupant::Node(node))) if node.node_id == replaced);
+    aside::kept_data(root).ok()?.into_iter().find(holds_it)
+}
+
+/// Returns the node that last ran on a directory. A restore that was never started does not count.
+fn last_started_node(root: &Path) -> Option<NodeId> {
+    match occupant(root).ok()?? {
+        Occupant::Node(node) => Some(node.node_id),
+        Occupant::Restored(..) => read_optional(root, REPLACED_NODE, REPLACED_RECORD).ok()?,
+        Occupant::Unusable(_) => None,
+    }
 }
 
 /// The file that keeps a promoted copy from starting until the old cluster has named it as its successor.
@@ -178,6 +200,9 @@ impl NewDirectory {
         restored: &Restored,
     ) -> Result<Option<PathBuf>, OpenError> {
         write_record(&self.root, RESTORED, RESTORED_RECORD, restored)?;
+        if let Some(replaced) = self.replaces.as_deref().and_then(last_started_node) {
+            write_record(&self.root, REPLACED_NODE, REPLACED_RECORD, &replaced)?;
+        }
         complete(&self.root, &self.state, identity)?;
         self.inherit_access().map_err(|source| io_error("set the mode and owner of", &self.root, source))?;
         let Some(target) = self.replaces.clone() else {
@@ -259,6 +284,10 @@ impl DataDir {
     /// # Errors
     /// [`OpenError::Io`].
     pub fn forget_restore(&self) -> Result<(), OpenError> {
+        let replaced = self.root.join(REPLACED_NODE);
+        if replaced.exists() {
+            remove(&replaced)?;
+        }
         remove(&self.root.join(RESTORED))?;
         durable::sync_dir(&self.root).map_err(|source| io_error("sync", &self.root, source))
     }

@@ -182,6 +182,31 @@ async fn a_restore_does_not_silently_replace_encrypted_data_with_plaintext() -> 
 }
 
 #[tokio::test]
+async fn a_restore_without_the_old_key_warns_and_its_repetition_with_the_key_reads_the_old_data() -> Result<()>
+{
+    let file = KeyFile::with(&[1])?;
+    let mut cluster = Cluster::start_with(1, &file.options()).await?;
+    wait_complete(&cluster, 1).await?;
+    let backup = file.path().with_file_name("backup").display().to_string();
+    Shell::at(&cluster.endpoints())?.text(&["backup", &backup])?;
+    let _session = client(&cluster)?.session(std::time::Duration::from_secs(600)).start().await?;
+    cluster.node_mut(0).kill()?;
+
+    let shell = Shell::without_endpoint()?;
+    let dir = cluster.nodes()[0].data_dir().display().to_string();
+    let restore = ["restore", &backup, "--data-dir", &dir, "--force", "--quiet-period=auto", "--plaintext"];
+    let blind = shell.run(&restore)?;
+    let warning = String::from_utf8(blind.stderr)?;
+    ensure!(blind.status.success() && warning.contains("repeat the restore with the old key"), "{warning}");
+
+    let informed = shell.run(&[&restore[..], &[&file.flag()]].concat())?;
+    let text = String::from_utf8(informed.stdout)?;
+    ensure!(text.contains("in the first 10m0s after"), "{text}");
+    ensure!(!String::from_utf8(informed.stderr)?.contains("old key"));
+    Ok(())
+}
+
+#[tokio::test]
 async fn repair_cuts_an_encrypted_log_without_the_key() -> Result<()> {
     let file = KeyFile::with(&[1])?;
     let mut cluster = Cluster::start_with(1, &file.options()).await?;

@@ -120,8 +120,14 @@ async fn the_automatic_period_covers_the_sessions_of_the_replaced_directory() ->
         let restore = ["restore", &file, "--data-dir", &dir, "--force", "--quiet-period", "auto"];
         let text = run(&Shell::without_endpoint()?, &restore).await?;
         ensure!(text.contains("in the first 10m20s after") && text.contains("session later"), "{text}");
-        let text = run(&Shell::without_endpoint()?, &restore).await?;
-        ensure!(text.contains("in the first 10m20s after"), "a repeated restore shortens it: {text}");
+        // The same command, and then the same after one that has taken over no period.
+        for between in [None, Some("0s")] {
+            if let Some(period) = between {
+                run(&Shell::without_endpoint()?, &[&restore[..6], &[period]].concat()).await?;
+            }
+            let text = run(&Shell::without_endpoint()?, &restore).await?;
+            ensure!(text.contains("in the first 10m20s after"), "a repeated restore shortens it: {text}");
+        }
     }
     Ok(())
 }

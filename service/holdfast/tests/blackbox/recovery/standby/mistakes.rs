@@ -129,6 +129,26 @@ async fn a_restore_in_the_old_region_never_replaces_the_successor() -> Result<()
 }
 
 #[tokio::test]
+async fn a_move_over_a_forced_successor_stays_above_the_revisions_that_only_its_log_has() -> Result<()> {
+    let mut primary = Cluster::start(1).await?;
+    let scratch = Scratch::new()?;
+    let file = scratch.path().join("backup").display().to_string();
+    run(&Shell::at(&primary.endpoints())?, &["backup", &file]).await?;
+    let mut successor = forced(&mut primary).await?;
+    let before = put(&client(&successor)?, "key", "before").await?;
+
+    let node = successor.node_mut(0);
+    node.kill()?;
+    let dir = node.data_dir().display().to_string();
+    run(&Shell::without_endpoint()?, &["restore", &file, "--data-dir", &dir, "--force", "--move"]).await?;
+    node.set_args(Vec::new());
+    node.start()?;
+    let after = put(&client(&successor)?, "key", "after").await?;
+    ensure!(before < after, "the revision fell from {before} to {after}");
+    Ok(())
+}
+
+#[tokio::test]
 async fn a_promoted_copy_stops_a_forced_switch_to_its_source() -> Result<()> {
     let primary = Cluster::start(1).await?;
     let standby = following(&primary.endpoints(), &[]).await?;

@@ -6,6 +6,7 @@ mod following;
 mod interrupted;
 mod mistakes;
 mod promotion;
+mod rivals;
 mod switchover;
 
 use anyhow::{Context, Result};
