@@ -14,6 +14,7 @@ from checks.nextest import Test, output
 # The installers for tests outside the groups. Within a test, an installation would count toward its timeout.
 TOOLS = {
     "etcd::differential::": ".ci/tools/get-etcd",
+    "etcd::probes::": ".ci/tools/get-etcd",
     "etcd::snapshots::": ".ci/tools/get-etcd && .ci/tools/get-old-etcd",
     "cli::config::transfer::layers::reference_parsers": ".ci/tools/get-client-tools",
 }

@@ -4,8 +4,14 @@ use std::path::{Path, PathBuf};
 
 /// Returns a path relative to the root of the checkout. The directory that cargo names at run time comes first, because a
 /// checkout can be moved without a rebuild.
+///
+/// # Panics
+///
+/// If a test of plain `cargo test` asks for a script of `.ci`. Those install outside programs, which `make test` must not need.
 #[must_use]
 pub fn in_checkout(path: &str) -> PathBuf {
+    let runs_ignored_tests = std::env::args().any(|arg| arg == "--ignored" || arg == "--include-ignored");
+    assert!(runs_ignored_tests || !path.starts_with(".ci/"), "a test that uses {path} needs #[ignore]");
     let package = std::env::var_os("CARGO_MANIFEST_DIR").unwrap_or(env!("CARGO_MANIFEST_DIR").into());
     let root = Path::new(&package).ancestors().find(|folder| folder.join("docs/openapi.json").exists());
     root.expect("the package is in a checkout").join(path)

@@ -15,6 +15,7 @@ mod kubernetes;
 mod maintenance;
 mod one_store;
 mod operating;
+mod probes;
 mod range_stream;
 mod robustness;
 mod snapshots;
