@@ -92,7 +92,7 @@ pub struct RunArgs {
     /// Create only clusters that have spec.security; existing open clusters keep running
     #[arg(long, env = "HOLDFAST_OPERATOR_REQUIRE_SECURITY")]
     pub(crate) require_security: bool,
-    /// Give each cluster a NetworkPolicy with these rules: {"ingress": [RULE], "clusters": {"NAMESPACE/NAME": [RULE]}}
+    /// Give each cluster a NetworkPolicy with these rules: `{"ingress": [RULE], "clusters": {"NAMESPACE/NAME": [RULE]}}`
     #[arg(long, env = "HOLDFAST_OPERATOR_NETWORK_POLICY", value_name = "JSON")]
     pub(crate) network_policy: Option<NetworkRules>,
     /// Log level: error, warn, info, debug or trace, or a filter such as info,holdfast_operator=debug
