@@ -1,7 +1,7 @@
 //! Decides when the next batch of requests may start, while earlier ones are in flight.
 //!
 //! A request is cheap, but each batch costs messages and a sync. So a batch waits for the earlier ones to end, and load makes
-//! batches larger rather than more frequent. But it waits no longer than [`SPACING`] after the start of the previous one: a batch
+//! batches larger rather than more frequent. But it waits no longer than `SPACING` after the start of the previous one: a batch
 //! that takes longer than that is waiting for a network or a disk, and the next one can wait at the same time.
 
 use std::time::Duration;

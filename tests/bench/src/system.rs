@@ -16,7 +16,7 @@ use crate::options::{AccessControl, BenchOptions, SystemKind, TargetNodes};
 use crate::process;
 use crate::scenario::Scenario;
 
-/// The number of members of a cluster, unless a [`ClusterShape`] has another.
+/// The number of members of a cluster, unless a `ClusterShape` has another.
 pub(super) const NODES: usize = 3;
 
 /// The binaries to measure.
