@@ -7,6 +7,7 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
+from checks import ROOT
 from checks.ecosystem import git, install_tools, prepare
 from checks.nextest import Test, build_server, list_tests, run_tests
 from checks.parts import RESULTS, Part, Record, by_urgency, load_parts, load_records, owners, save_record
@@ -24,6 +25,12 @@ def commits_since(part: Part, record: Record | None) -> int | None:
     if not record or not git("rev-list", "--ignore-missing", "-1", commit := record.commit.rstrip(DIRTY), "--"):
         return None
     return int(git("rev-list", "--count", f"{commit}..", "--", *part.paths))
+
+
+def tested_commit(results: Path, root: Path = ROOT) -> str:
+    """Returns the commit that is checked out, with a mark if any file but that of the results has changed."""
+    changes = git("status", "--porcelain", "--", f":(exclude){results}", root=root)
+    return git("rev-parse", "--short=8", "HEAD", root=root) + (DIRTY if changes else "")
 
 
 def select(names: str) -> list[Part]:
@@ -77,7 +84,7 @@ def run_part(part: Part, batches: Batches, seed: str) -> list[str]:
 def soak(parts: list[Part], minutes: float, results: Path = RESULTS, build: Callable[[Part], Batches] = prepare_part) -> bool:
     """Runs the parts whose estimates fit into the time. Returns whether some ran, and all of them passed."""
     end = time.monotonic() + 60 * minutes
-    commit = git("rev-parse", "--short=8", "HEAD") + (DIRTY if git("status", "--porcelain", "--", f":!{RESULTS}") else "")
+    commit = tested_commit(RESULTS)
     done: dict[str, Record] = {}
     try:
         for part in parts:

@@ -11,7 +11,7 @@ from checks import ROOT
 from checks.ecosystem import Group, files, git, load_groups
 from checks.nextest import list_tests
 from checks.parts import Part, Record, by_urgency, load_parts, load_records, owners, save_record
-from checks.soak import commits_since, soak
+from checks.soak import commits_since, soak, tested_commit
 
 
 class TablesTest(unittest.TestCase):
@@ -82,6 +82,17 @@ class ChoiceTest(unittest.TestCase):
         self.assertEqual({name: record.failures for name, record in records.items()}, {"bad": "false", "good": "-", "old": "-"})
         self.assertEqual([part.name for part in by_urgency(parts, records)], ["bad", "long", "old", "good"])
         self.assertEqual([commits_since(parts[2], records[name]) for name in ("good", "old")], [0, None])
+
+    def test_earlier_results_do_not_mark_the_commit_as_changed(self):
+        author = ["-c", "user.name=test", "-c", "user.email=test@example.com", "-c", "commit.gpgsign=false"]
+        git("init", "--quiet", root=self.folder)
+        git(*author, "commit", "--quiet", "--allow-empty", "--message=start", root=self.folder)
+        commit = git("rev-parse", "--short=8", "HEAD", root=self.folder)
+        results = self.folder / "results.tsv"
+        results.write_text("part\n")
+        self.assertEqual(tested_commit(results, self.folder), commit)
+        (self.folder / "source.rs").touch()
+        self.assertEqual(tested_commit(results, self.folder), f"{commit}+")
 
     def test_a_pass_counts_until_a_listed_file_changes(self):
         self.enterContext(mock.patch.dict(os.environ, CARGO_TARGET_DIR=str(self.folder)))
