@@ -121,15 +121,19 @@ pub async fn claim_at_once(cluster: &'static Cluster) {
     futures_util::future::join_all((0..12).map(|_| single_attempts::claim(&actor))).await;
 }
 
-/// Starts a session while several writes of the same client are in flight.
+/// Starts a session while several writes of the same client are in flight, and together with further ones.
+///
+/// The earlier writes fill the batches of a lane. But batches can overlap, and then a request waits only for the writes in its own batch.
 pub async fn start_session_behind_writes(cluster: &'static Cluster) {
+    const SESSION_AT_MS: u64 = 60;
     let actor = &Actor::new(cluster);
-    let write = async |number: u64| {
-        sleep(os::ms(10 * number)).await;
+    let write = async |at_ms: u64| {
+        sleep(os::ms(at_ms)).await;
         keys::write(actor).await
     };
-    tokio::join!(futures_util::future::join_all((0..6).map(write)), async {
-        sleep(os::ms(60)).await;
+    let times = (0..SESSION_AT_MS).step_by(10).chain([SESSION_AT_MS; 6]);
+    tokio::join!(futures_util::future::join_all(times.map(write)), async {
+        sleep(os::ms(SESSION_AT_MS)).await;
         let start = actor.client.session(secs(3)).start();
         actor.timed(Expectation::PromptLocks, "a new session", start).await.ok()?.end().await.ok()
     });
