@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use holdfast_runtime::tls::AccessMode;
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 
@@ -198,6 +198,15 @@ impl Node {
     /// Its private disk.
     pub fn disk(&self) -> Result<&LoopDisk> {
         self.disk.as_ref().with_context(|| format!("node {} has no disk of its own", self.name))
+    }
+
+    /// Gives the files of its databases a second name in the folder `kept`, so that the node frees no space by deleting them.
+    pub fn keep_files(&self) -> Result<()> {
+        let dir = self.data_dir();
+        std::fs::create_dir(dir.join("kept"))?;
+        let status = Command::new("cp").args(["-al", "state", "log", "kept"]).current_dir(dir).status()?;
+        ensure!(status.success(), "cannot link the files of node {}", self.name);
+        Ok(())
     }
 
     /// Replaces the binary. Takes effect at the next start.

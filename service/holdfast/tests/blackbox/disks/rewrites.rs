@@ -1,7 +1,6 @@
 //! A change of the key and an erasure rewrite the whole state, also on a volume that has no room for a second copy.
 
 use std::io::Write as _;
-use std::process::Command;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
@@ -112,10 +111,9 @@ async fn erase_without_room(cluster: &mut Cluster) -> Result<()> {
     cluster.node_mut(0).start()?;
     cluster.wait_serving().await?;
 
-    // The files get a second name, so that the node frees nothing. Small entries and flushes still fit.
+    // Small entries and flushes still fit.
     let dir = cluster.nodes()[0].data_dir();
-    std::fs::create_dir(dir.join("kept"))?;
-    ensure!(Command::new("cp").args(["-al", "state", "log", "kept"]).current_dir(dir).status()?.success());
+    cluster.nodes()[0].keep_files()?;
     cluster.nodes()[0].disk()?.fill("filler", 2 << 20)?;
 
     ensure!(client.erase("default", &EraseRequest::key("password")).await?.value.erased == 1);

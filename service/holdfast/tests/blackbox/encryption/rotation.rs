@@ -122,8 +122,12 @@ async fn a_rotation_waits_for_disk_space_before_it_starts_and_while_it_runs() ->
     let client = client(&cluster)?;
     let full = (cluster.wait_leader().await? + 1) % 3;
 
-    // That is too little even for one step.
+    // That is too little even for one step. A node that runs while its disk fills could free enough by itself.
+    cluster.node_mut(full).stop().await?;
+    cluster.nodes()[full].keep_files()?;
     cluster.nodes()[full].disk()?.fill("filler", 12 << 20)?;
+    cluster.node_mut(full).start()?;
+    cluster.wait_serving().await?;
     file.write(&[2, 1])?;
     let view = wait_state(&cluster, full, EncryptionState::NoSpace).await?;
     ensure!(view.key == Some(fingerprint(1)), "{view:?}");
