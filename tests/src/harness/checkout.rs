@@ -10,9 +10,16 @@ use std::path::{Path, PathBuf};
 /// If a test of plain `cargo test` asks for a script of `.ci`. Those install outside programs, which `make test` must not need.
 #[must_use]
 pub fn in_checkout(path: &str) -> PathBuf {
-    let runs_ignored_tests = std::env::args().any(|arg| arg == "--ignored" || arg == "--include-ignored");
-    assert!(runs_ignored_tests || !path.starts_with(".ci/"), "a test that uses {path} needs #[ignore]");
+    assert!(!(path.starts_with(".ci/") && is_plain_test()), "a test that uses {path} needs #[ignore]");
     let package = std::env::var_os("CARGO_MANIFEST_DIR").unwrap_or(env!("CARGO_MANIFEST_DIR").into());
     let root = Path::new(&package).ancestors().find(|folder| folder.join("docs/openapi.json").exists());
     root.expect("the package is in a checkout").join(path)
+}
+
+/// Returns whether this process runs the tests that are not ignored. The benchmark also uses the harness, and is no test.
+fn is_plain_test() -> bool {
+    // Cargo runs tests from `<profile>/deps`, and programs from `<profile>`.
+    let program = std::env::current_exe().unwrap_or_default();
+    let is_test = program.parent().is_some_and(|folder| folder.ends_with("deps"));
+    is_test && !std::env::args().any(|arg| arg == "--ignored" || arg == "--include-ignored")
 }

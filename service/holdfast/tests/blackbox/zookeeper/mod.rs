@@ -1,6 +1,7 @@
 //! The ZooKeeper API.
 
 pub(crate) mod access;
+mod benchmark;
 mod clients;
 mod curator;
 mod differential;
