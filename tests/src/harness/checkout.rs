@@ -2,6 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
+use crate::harness::scratch::tmp_of_running_test;
+
 /// Returns a path relative to the root of the checkout. The directory that cargo names at run time comes first, because a
 /// checkout can be moved without a rebuild.
 ///
@@ -18,8 +20,6 @@ pub fn in_checkout(path: &str) -> PathBuf {
 
 /// Returns whether this process runs the tests that are not ignored. The benchmark also uses the harness, and is no test.
 fn is_plain_test() -> bool {
-    // Cargo runs tests from `<profile>/deps`, and programs from `<profile>`.
-    let program = std::env::current_exe().unwrap_or_default();
-    let is_test = program.parent().is_some_and(|folder| folder.ends_with("deps"));
+    let is_test = tmp_of_running_test().is_some();
     is_test && !std::env::args().any(|arg| arg == "--ignored" || arg == "--include-ignored")
 }

@@ -43,8 +43,12 @@ fn base() -> PathBuf {
     if let Some(dir) = std::env::var_os(SCRATCH_ENV) {
         return PathBuf::from(dir);
     }
-    let test = std::env::current_exe().ok();
-    test.as_deref().and_then(target_tmp).unwrap_or_else(std::env::temp_dir)
+    tmp_of_running_test().unwrap_or_else(std::env::temp_dir)
+}
+
+/// Returns `tmp` in the target directory of the running test, or nothing if this process is no test.
+pub(super) fn tmp_of_running_test() -> Option<PathBuf> {
+    target_tmp(&std::env::current_exe().ok()?)
 }
 
 /// `<target>/tmp` for a test at `<target>/<profile>/deps/<test>`.
