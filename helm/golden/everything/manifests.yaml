@@ -8,10 +8,10 @@ metadata:
   labels:
     app.kubernetes.io/name: holdfast-operator
     app.kubernetes.io/instance: holdfast
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/part-of: holdfast
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: holdfast-0.4.0
+    helm.sh/chart: holdfast-0.5.0
     cost-center: "42"
     team: platform
 spec:
@@ -35,10 +35,10 @@ metadata:
   labels:
     app.kubernetes.io/name: holdfast-operator
     app.kubernetes.io/instance: holdfast
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/part-of: holdfast
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: holdfast-0.4.0
+    helm.sh/chart: holdfast-0.5.0
     cost-center: "42"
     team: platform
 spec:
@@ -95,10 +95,10 @@ metadata:
   labels:
     app.kubernetes.io/name: holdfast-operator
     app.kubernetes.io/instance: holdfast
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/part-of: holdfast
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: holdfast-0.4.0
+    helm.sh/chart: holdfast-0.5.0
     cost-center: "42"
     team: platform
 spec:
@@ -153,10 +153,10 @@ metadata:
   labels:
     app.kubernetes.io/name: holdfast-operator
     app.kubernetes.io/instance: holdfast
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/part-of: holdfast
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: holdfast-0.4.0
+    helm.sh/chart: holdfast-0.5.0
     cost-center: "42"
     team: platform
 spec:
@@ -211,10 +211,10 @@ metadata:
   labels:
     app.kubernetes.io/name: holdfast-operator
     app.kubernetes.io/instance: holdfast
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/part-of: holdfast
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: holdfast-0.4.0
+    helm.sh/chart: holdfast-0.5.0
     cost-center: "42"
     team: platform
 spec:
@@ -234,10 +234,10 @@ metadata:
   labels:
     app.kubernetes.io/name: holdfast-operator
     app.kubernetes.io/instance: holdfast
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/part-of: holdfast
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: holdfast-0.4.0
+    helm.sh/chart: holdfast-0.5.0
     cost-center: "42"
     team: platform
 # The operator's pods mount the token explicitly. Other pods that use this account by mistake get no token.
@@ -253,10 +253,10 @@ metadata:
   labels:
     app.kubernetes.io/name: holdfast-operator
     app.kubernetes.io/instance: holdfast
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/part-of: holdfast
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: holdfast-0.4.0
+    helm.sh/chart: holdfast-0.5.0
     cost-center: "42"
     grafana_dashboard: "1"
     team: platform
@@ -371,10 +371,10 @@ metadata:
   labels:
     app.kubernetes.io/name: holdfast-operator
     app.kubernetes.io/instance: holdfast
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/part-of: holdfast
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: holdfast-0.4.0
+    helm.sh/chart: holdfast-0.5.0
     cost-center: "42"
     team: platform
 data:
@@ -402,10 +402,10 @@ metadata:
   labels:
     app.kubernetes.io/name: holdfast-operator
     app.kubernetes.io/instance: holdfast
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/part-of: holdfast
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: holdfast-0.4.0
+    helm.sh/chart: holdfast-0.5.0
     cost-center: "42"
     team: platform
 rules:
@@ -489,10 +489,10 @@ metadata:
   labels:
     app.kubernetes.io/name: holdfast-operator
     app.kubernetes.io/instance: holdfast
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/part-of: holdfast
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: holdfast-0.4.0
+    helm.sh/chart: holdfast-0.5.0
     cost-center: "42"
     team: platform
 rules:
@@ -517,10 +517,10 @@ metadata:
   labels:
     app.kubernetes.io/name: holdfast-operator
     app.kubernetes.io/instance: holdfast
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/part-of: holdfast
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: holdfast-0.4.0
+    helm.sh/chart: holdfast-0.5.0
     cost-center: "42"
     team: platform
     rbac.authorization.k8s.io/aggregate-to-view: "true"
@@ -540,10 +540,10 @@ metadata:
   labels:
     app.kubernetes.io/name: holdfast-operator
     app.kubernetes.io/instance: holdfast
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/part-of: holdfast
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: holdfast-0.4.0
+    helm.sh/chart: holdfast-0.5.0
     cost-center: "42"
     team: platform
     rbac.authorization.k8s.io/aggregate-to-edit: "true"
@@ -562,10 +562,10 @@ metadata:
   labels:
     app.kubernetes.io/name: holdfast-operator
     app.kubernetes.io/instance: holdfast
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/part-of: holdfast
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: holdfast-0.4.0
+    helm.sh/chart: holdfast-0.5.0
     cost-center: "42"
     team: platform
 roleRef:
@@ -586,10 +586,10 @@ metadata:
   labels:
     app.kubernetes.io/name: holdfast-operator
     app.kubernetes.io/instance: holdfast
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/part-of: holdfast
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: holdfast-0.4.0
+    helm.sh/chart: holdfast-0.5.0
     cost-center: "42"
     team: platform
 roleRef:
@@ -612,10 +612,10 @@ metadata:
   labels:
     app.kubernetes.io/name: holdfast-operator
     app.kubernetes.io/instance: holdfast
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/part-of: holdfast
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: holdfast-0.4.0
+    helm.sh/chart: holdfast-0.5.0
     cost-center: "42"
     team: platform
 rules:
@@ -645,10 +645,10 @@ metadata:
   labels:
     app.kubernetes.io/name: holdfast-operator
     app.kubernetes.io/instance: holdfast
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/part-of: holdfast
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: holdfast-0.4.0
+    helm.sh/chart: holdfast-0.5.0
     cost-center: "42"
     team: platform
 roleRef:
@@ -670,10 +670,10 @@ metadata:
   labels:
     app.kubernetes.io/name: holdfast-operator
     app.kubernetes.io/instance: holdfast
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/part-of: holdfast
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: holdfast-0.4.0
+    helm.sh/chart: holdfast-0.5.0
     cost-center: "42"
     team: platform
 spec:
@@ -697,10 +697,10 @@ metadata:
   labels:
     app.kubernetes.io/name: holdfast-operator
     app.kubernetes.io/instance: holdfast
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/part-of: holdfast
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: holdfast-0.4.0
+    helm.sh/chart: holdfast-0.5.0
     cost-center: "42"
     team: platform
 spec:
@@ -715,10 +715,10 @@ spec:
       labels:
         app.kubernetes.io/name: holdfast-operator
         app.kubernetes.io/instance: holdfast
-        app.kubernetes.io/version: "0.4.0"
+        app.kubernetes.io/version: "0.5.0"
         app.kubernetes.io/part-of: holdfast
         app.kubernetes.io/managed-by: Helm
-        helm.sh/chart: holdfast-0.4.0
+        helm.sh/chart: holdfast-0.5.0
         cost-center: "42"
         team: storage
       annotations:
@@ -766,7 +766,7 @@ spec:
             - name: HOLDFAST_IMAGE_REPOSITORY
               value: "registry.example:5000/holdfast"
             - name: HOLDFAST_IMAGE_TAG
-              value: "0.4.0"
+              value: "0.5.0"
             - name: HOLDFAST_IMAGE_DIGEST
               value: "sha256:0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef"
             - name: HOLDFAST_IMAGE_PULL_POLICY
@@ -838,10 +838,10 @@ metadata:
   labels:
     app.kubernetes.io/name: holdfast-operator
     app.kubernetes.io/instance: holdfast
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/part-of: holdfast
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: holdfast-0.4.0
+    helm.sh/chart: holdfast-0.5.0
     cost-center: "42"
     release: prometheus
     team: platform
@@ -1197,10 +1197,10 @@ metadata:
   labels:
     app.kubernetes.io/name: holdfast-operator
     app.kubernetes.io/instance: holdfast
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/part-of: holdfast
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: holdfast-0.4.0
+    helm.sh/chart: holdfast-0.5.0
     cost-center: "42"
     release: prometheus
     team: platform
