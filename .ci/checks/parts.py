@@ -21,7 +21,7 @@ class Part:
     paths: list[str]
     tests: list[str] = field(default_factory=list)
     options: list[str] = field(default_factory=list)
-    releases: dict[str, list[str]] = field(default_factory=dict)
+    with_release: bool = False
     prepare: list[str] = field(default_factory=list)
     commands: list[str] = field(default_factory=list)
     only_after_changes: bool = False

@@ -14,8 +14,8 @@ from checks.parts import RESULTS, Part, Record, by_urgency, load_parts, load_rec
 from checks.processes import run_command
 from checks.report import summarize
 
-# Each list of tests runs with its own additional environment.
-Batches = list[tuple[list[Test], dict[str, str]]]
+# The tests of a part, and their additional environment.
+Batch = tuple[list[Test], dict[str, str]]
 # Marks a commit whose checkout had further changes.
 DIRTY = "+"
 
@@ -48,7 +48,7 @@ def select(names: str) -> list[Part]:
     return [part for part in by_urgency(parts.values(), records) if names == "all" or is_due(part)]
 
 
-def prepare_part(part: Part) -> Batches:
+def prepare_part(part: Part) -> Batch:
     """Builds and downloads what a part uses."""
     parts = load_parts()
     tests = [test for test in list_tests("soak") if part.name in owners(str(test), parts)]
@@ -56,32 +56,25 @@ def prepare_part(part: Part) -> Batches:
     build_server()
     for command in part.prepare:
         prepare(command)
-    with_releases = [
-        (
-            [test for test in tests if str(test).startswith(tuple(prefixes))],
-            {"HOLDFAST_RELEASE_DIR": prepare(f".ci/tools/get-release {commit}")},
-        )
-        for commit, prefixes in part.releases.items()
-    ]
-    return with_releases or ([(tests, {})] if tests else [])
+    return tests, {"HOLDFAST_RELEASE_DIR": prepare(".ci/tools/get-release")} if part.with_release else {}
 
 
-def run_part(part: Part, batches: Batches, seed: str) -> list[str]:
+def run_part(part: Part, batch: Batch, seed: str) -> list[str]:
     """Returns the failures of a part."""
     env = {"HOLDFAST_SOAK": "1", "HOLDFAST_SEED": seed}
     failures = []
-    for tests, more in batches:
-        label = "".join(f"{Path(folder).name.rsplit('-', 1)[0]}: " for folder in more.values())
-        print(f"--- {label}{len(tests)} tests")
+    tests, more = batch
+    if tests:
+        print(f"--- {len(tests)} tests")
         results = run_tests(tests, "soak", env | more, part.options)
         summarize(results)
-        failures += [label + failure for failure in results.failures()]
+        failures += results.failures()
     for command in part.commands:
         failures += run_command(command, env)
     return failures
 
 
-def soak(parts: list[Part], minutes: float, results: Path = RESULTS, build: Callable[[Part], Batches] = prepare_part) -> bool:
+def soak(parts: list[Part], minutes: float, results: Path = RESULTS, build: Callable[[Part], Batch] = prepare_part) -> bool:
     """Runs the parts whose estimates fit into the time. Returns whether some ran, and all of them passed."""
     end = time.monotonic() + 60 * minutes
     commit = tested_commit(RESULTS)
@@ -92,12 +85,12 @@ def soak(parts: list[Part], minutes: float, results: Path = RESULTS, build: Call
                 continue
             seed = os.environ.get("HOLDFAST_SEED") or str(secrets.randbits(32))
             try:
-                batches = build(part)
+                batch = build(part)
                 print(f"=== {part.name}: built and installed in {time.monotonic() - began:.0f} s")
                 if end < (began := time.monotonic()) + 60 * part.minutes:
                     continue
                 print(f"=== to repeat this part: HOLDFAST_SEED={seed} make soak PARTS={part.name}")
-                failures = run_part(part, batches, seed)
+                failures = run_part(part, batch, seed)
             except subprocess.SubprocessError as error:
                 print(error)
                 failures = ["a build or a download"]

@@ -35,14 +35,9 @@ class TablesTest(unittest.TestCase):
         commands = " ".join(command for part in self.parts for command in part.commands if "STEPS" not in command)
         self.assertEqual(set(",".join(re.findall(r"SUITES=(\S+)", commands)).split(",")), set(suites))
 
-    def test_every_release_has_fixtures_and_upgrade_tests(self):
-        [part] = [part for part in self.parts if part.name == "upgrade"]
-        self.assertEqual(
-            set(part.releases), {path.parent.name.split("-")[0] for path in ROOT.glob("tests/fixtures/*/nodes.tar.gz")}
-        )
-        for part in (part for part in self.parts if part.releases):
-            prefixes = tuple(prefix for prefixes in part.releases.values() for prefix in prefixes)
-            self.assertEqual([prefix for prefix in part.tests if not prefix.startswith(prefixes)], [])
+    def test_the_release_of_the_upgrade_tests_has_fixtures(self):
+        commit = re.search(r"^commit=\$\{1:-(\w+)}$", (ROOT / ".ci/tools/get-release").read_text(), re.MULTILINE)[1]
+        self.assertTrue((ROOT / "tests/fixtures" / commit / "nodes.tar.gz").exists())
 
     def test_every_prefix_and_path_names_something(self):
         for entry in [*self.parts, *load_groups().values()]:
@@ -54,7 +49,7 @@ class TablesTest(unittest.TestCase):
         for test in set(list_tests("soak")) - set(list_tests("short")):
             running = [parts[part] for part in owners(str(test), self.parts)]
             self.assertTrue(running, test)
-            self.assertFalse([part.name for part in running if part.only_after_changes or part.releases], test)
+            self.assertFalse([part.name for part in running if part.only_after_changes], test)
 
     def test_every_name_in_the_filters_of_nextest_is_that_of_ignored_tests(self):
         prefixes = re.findall(r"^    [ |] (\S+)$", (ROOT / ".config/nextest.toml").read_text(), re.MULTILINE)
@@ -77,7 +72,7 @@ class ChoiceTest(unittest.TestCase):
         save_record(old, results)
         entries = [("long", 9, "true"), ("bad", 1, "false"), ("good", 1, 'test "$HOLDFAST_SOAK"'), ("old", 9, "true")]
         parts = [Part(name, minutes, ["."], commands=[command]) for name, minutes, command in entries]
-        self.assertFalse(soak(parts, 5, results, lambda part: []))
+        self.assertFalse(soak(parts, 5, results, lambda part: ([], {})))
         records = load_records(results)
         self.assertEqual({name: record.failures for name, record in records.items()}, {"bad": "false", "good": "-", "old": "-"})
         self.assertEqual([part.name for part in by_urgency(parts, records)], ["bad", "long", "old", "good"])
