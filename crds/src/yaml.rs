@@ -17,13 +17,6 @@ pub fn all() -> Vec<CustomResourceDefinition> {
     ]
 }
 
-/// Returns the CRDs of `HoldfastCluster`, `HoldfastConfig` and `HoldfastBackup`.
-#[deprecated(note = "omits newer CRDs; use `all`")]
-#[must_use]
-pub fn definitions() -> [CustomResourceDefinition; 3] {
-    [HoldfastCluster::crd(), HoldfastConfig::crd(), HoldfastBackup::crd()]
-}
-
 /// Serializes a CRD to YAML, without the fields that an API server adds.
 #[must_use]
 pub fn to_yaml(definition: &CustomResourceDefinition) -> String {

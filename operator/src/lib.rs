@@ -37,8 +37,4 @@ mod fixtures;
 
 pub use cluster::plan::invariants;
 pub use cluster::{build, desired, evidence, observe, observed, plan, validate};
-
-/// The argument of [`config::run`] and [`backup::run`].
-pub mod entries {
-    pub use crate::controller::ControllerContext as EntriesContext;
-}
+pub use controller::ControllerContext;

@@ -366,11 +366,3 @@ impl ObservedPod {
         self.last_end.as_ref().filter(|_| !self.has_been_ready)
     }
 }
-
-// Aliases for released names.
-#[doc(hidden)]
-pub use self::{
-    KubeNode as Machine, KubeNodeState as MachineState, MemberResponse as NodeAnswer, ObservedJob as JobSeen,
-    ObservedPod as PodSeen, ObservedPvc as ClaimSeen, ObservedSlot as SlotSeen,
-    ObservedStatefulSet as StatefulSetSeen, Termination as LastEnd,
-};

@@ -320,12 +320,5 @@ fn role_from_text(role: &str) -> Option<MemberRole> {
     }
 }
 
-// Aliases for released names.
-#[doc(hidden)]
-pub use self::{
-    GossipEvidence as GossipSays, PodEvidence as KubernetesSays, RaftEvidence as RaftSays,
-    SelfReport as NodeSays,
-};
-
 #[cfg(test)]
 mod tests;

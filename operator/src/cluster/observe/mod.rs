@@ -201,7 +201,3 @@ async fn slots(
     }
     slots
 }
-
-// Aliases for released names.
-#[doc(hidden)]
-pub use self::Observation as Look;

@@ -391,10 +391,6 @@ fn enforce_invariants(situation: &Situation<'_>, proposal: ProposedAction) -> Pl
 
 pub(crate) use self::rollout::evictions_must_wait;
 
-// Aliases for released names.
-#[doc(hidden)]
-pub use self::{IntentState as Standing, intent_state as standing};
-
 #[cfg(test)]
 pub(crate) mod model;
 #[cfg(test)]

@@ -235,9 +235,5 @@ fn is_not_paused(_: &Step, situation: &Situation<'_>) -> Result<(), InvariantVio
     if situation.desired.is_paused { Err(InvariantViolation::Paused) } else { Ok(()) }
 }
 
-// Aliases for released names.
-#[doc(hidden)]
-pub use self::InvariantViolation as Broken;
-
 #[cfg(test)]
 mod tests;
