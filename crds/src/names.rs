@@ -109,12 +109,6 @@ pub fn succession_marker(cluster: &str) -> String {
     format!("{cluster}-succession")
 }
 
-/// Name of the Job with which the operator of 0.3.0 retires the primary of a standby.
-#[must_use]
-pub fn retire_job(cluster: &str) -> String {
-    format!("{cluster}-retire")
-}
-
 /// Name of the Job that restores a backup into the first member's volume.
 #[must_use]
 pub fn restore_job(cluster: &str) -> String {

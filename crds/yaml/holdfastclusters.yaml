@@ -1479,7 +1479,6 @@ spec:
                   `PrimaryRetired`: The primary can no longer grant locks. Only with `spec.standby`.
                   - `Retired` (True): It is retired.
                   - `Retiring` (False): The members retire it as soon as it responds.
-                  - `RetireFailed` (False): The Job of an operator of 0.3.0 has failed to retire it.
                   - `NotRetired` (False): It is not known to be retired.
 
                   `SwitchReady`: A planned switch to this standby would work now. Only on standbys.
@@ -1954,8 +1953,8 @@ spec:
                               the cause.
                             - `RestoreFailed`: A restore or a recovery has failed. Check the log of the
                               restore Job, then delete the Job to retry.
-                            - `ImageTooOld`: The members' image does not support a field of the spec. Set
-                              a newer `spec.image`.
+                            - `ImageTooOld`: A member is older than 0.4.0, or does not support `spec.level`.
+                              The message gives the steps to a newer `spec.image`.
                             - `CertificateUnavailable`: The source in `spec.security.tls` has no usable
                               certificate. Running members keep the one that they have.
                             - `Retired`: Another cluster has replaced this one. Make this one its standby,

@@ -18,7 +18,6 @@ use sha2::{Digest as _, Sha256};
 
 use crate::access::key_store;
 use crate::cluster::build::{Overrides, set_labels};
-use crate::cluster::effects::lacks_credentials;
 use crate::cluster::security::client_ca::ClientCa;
 use crate::kubernetes::{CallError, failed, post_params};
 use crate::members::secret_text;
@@ -83,11 +82,6 @@ impl<'a> CertificateIssuer<'a> {
         if !cluster.spec.security.as_ref().is_some_and(|security| security.client_certificates) {
             return Err(NotIssued::Unavailable(
                 "the cluster lacks spec.security.clientCertificates: true".to_owned(),
-            ));
-        }
-        if cluster.status.as_ref().is_some_and(lacks_credentials) {
-            return Err(NotIssued::Pending(
-                "the cluster has members whose image is too old for it".to_owned(),
             ));
         }
         let secrets: Api<Secret> = Api::namespaced(kube.clone(), &cluster.namespace().unwrap_or_default());

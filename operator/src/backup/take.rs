@@ -252,7 +252,7 @@ mod tests {
 
     #[test]
     fn the_output_of_holdfast_backup_is_parsed() {
-        let json = r#"{"format":1,"version":"0.1.0","made_at":"2025-01-01T00:00:00Z","node_id":7,"cluster_id":"c1",
+        let json = r#"{"format":1,"version":"1.2.3","made_at":"2025-01-01T00:00:00Z","node_id":7,"cluster_id":"c1",
             "history_id":9,"revision":812,"applied_index":900,"term":3,"stale":false,"layout":1,"level":1,
             "rows_about":40,"size":4096,"sha256":"ab"}"#;
         let output: BackupOutput = serde_json::from_str(json).unwrap();

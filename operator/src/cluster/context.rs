@@ -53,8 +53,6 @@ pub(super) struct ReconcileMemory {
     pub(super) rejected: Option<(Step, i64, Blocked)>,
     /// Time of the last status write that changed only messages.
     pub(super) text_written_at: Option<Instant>,
-    /// When the API server last pruned the version and level fields from the status, if it still does.
-    pub(super) levels_pruned_at: Option<Instant>,
     /// The last dry run of a switch.
     pub(super) rehearsal: Option<super::standby::Rehearsal>,
     /// The last time at which the other region was found to have no active cluster.

@@ -3,18 +3,14 @@
 use std::collections::BTreeMap;
 
 use holdfast_api::cluster::MemberProblem;
-use holdfast_crds::cluster::SecurityMode;
-use holdfast_crds::{HoldfastCluster, HoldfastClusterSpec, HoldfastClusterStatus};
+use holdfast_crds::{HoldfastCluster, HoldfastClusterSpec};
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use serde_json::Value;
 
-use crate::cluster::plan::{Blocked, Guard};
 use crate::cluster::validate::InvalidSpec;
 use crate::condition::{ConditionStatus, ConditionValue, reason_of, set_condition};
 
-/// The level of the first image that accepts tokens as ZooKeeper passwords, and the operator's client certificates.
-const CREDENTIALS_LEVEL: i64 = 5;
 const VARIABLES_IGNORED: &str = "VariablesIgnored";
 
 /// Returns the name of each API's field, and its namespace if it is enabled.
@@ -26,18 +22,11 @@ pub(crate) fn api_namespaces(spec: &HoldfastClusterSpec) -> [(&'static str, Opti
 }
 
 /// The APIs that serve no clients, each with its namespace.
-pub(crate) type UnusedNamespaces = BTreeMap<&'static str, String>;
+pub(crate) type UnusedNamespaces = BTreeMap<String, String>;
 
-/// Finds them in the refusals of members that run with `spec`. Members before 0.4.0 do not name the namespace.
-pub(crate) fn unused_namespaces(
-    spec: &HoldfastClusterSpec,
-    refusals: &BTreeMap<String, MemberProblem>,
-) -> UnusedNamespaces {
-    let unused = api_namespaces(spec).into_iter().filter_map(|(api, configured)| {
-        let namespace = refusals.get(api)?.namespace.as_deref().or(configured)?;
-        Some((api, namespace.to_owned()))
-    });
-    unused.collect()
+/// Finds them in the members' refusals.
+pub(crate) fn unused_namespaces(refusals: &BTreeMap<String, MemberProblem>) -> UnusedNamespaces {
+    refusals.iter().filter_map(|(api, refusal)| Some((api.clone(), refusal.namespace.clone()?))).collect()
 }
 
 /// Returns the names and the definitions of the variables that apply only to the bootstrap of an empty cluster.
@@ -97,36 +86,12 @@ pub(crate) fn report_variables(conditions: &mut Vec<Condition>, cluster: &Holdfa
     set_condition(conditions, VARIABLES_IGNORED, value, cluster.metadata.generation, now);
 }
 
-/// Whether a member is known to accept neither passwords nor the operator's client certificates.
-pub(crate) fn lacks_credentials(status: &HoldfastClusterStatus) -> bool {
-    status.members.iter().filter_map(|member| member.supported_level).any(|level| level < CREDENTIALS_LEVEL)
-}
-
-/// Returns the guard for a field that the running members ignore.
-pub(crate) fn image_too_old(spec: &HoldfastClusterSpec, status: &HoldfastClusterStatus) -> Option<Blocked> {
-    let security = spec.security.as_ref().filter(|_| lacks_credentials(status))?;
-    let zookeeper = spec.zookeeper.as_ref().filter(|api| api.enabled);
-    let lacking = if security.client_certificates {
-        "spec.security.clientCertificates"
-    } else if zookeeper?.allow_plaintext {
-        "spec.zookeeper.allowPlaintext"
-    } else if security.mode == SecurityMode::Enforced && security.client_ca.is_none() {
-        "ZooKeeper clients without spec.security.clientCA"
-    } else {
-        return None;
-    };
-    let reason = format!("the members' image does not support {lacking}; set spec.image to a newer version");
-    Some(Blocked { guard: Guard::ImageTooOld, reason })
-}
-
 #[cfg(test)]
 mod tests {
     use holdfast_crds::HoldfastCluster;
     use serde_json::{Value, json};
 
-    use super::{
-        MemberProblem, UnusedNamespaces, image_too_old, refused_edits, report_variables, unused_namespaces,
-    };
+    use super::{MemberProblem, UnusedNamespaces, refused_edits, report_variables, unused_namespaces};
     use crate::fixtures::at;
 
     fn cluster(spec: &Value, status: &Value) -> HoldfastCluster {
@@ -172,17 +137,12 @@ mod tests {
             )
         };
         let earlier = serving("a").spec;
-        for (api, namespace, faults) in [
-            ("zookeeper", Some("a"), 0),
-            ("zookeeper", None, 0),
-            ("zookeeper", Some("c"), 1),
-            ("etcd", Some("a"), 1),
-        ] {
+        for (api, namespace, faults) in [("zookeeper", "a", 0), ("zookeeper", "c", 1), ("etcd", "a", 1)] {
             let problem =
                 json!({ "id": "0000000000000001", "cause": api, "detail": "", "namespace": namespace });
             let problem: MemberProblem = serde_json::from_value(problem).unwrap();
-            let unused = unused_namespaces(&earlier, &[(api.to_owned(), problem)].into());
-            assert_eq!(refused_edits(&serving("b"), &earlier, &unused).len(), faults, "{api} {namespace:?}");
+            let unused = unused_namespaces(&[(api.to_owned(), problem)].into());
+            assert_eq!(refused_edits(&serving("b"), &earlier, &unused).len(), faults, "{api} {namespace}");
         }
     }
 
@@ -195,16 +155,5 @@ mod tests {
         assert!(conditions[0].message.contains("HOLDFAST_FOUND_HISTORY_VERSIONS"));
         report_variables(&mut conditions, &cluster(&with_versions("1"), &json!({})), at(0));
         assert_eq!(conditions, []);
-    }
-
-    #[test]
-    fn an_old_image_that_no_zookeeper_client_can_use_is_reported() {
-        let spec = json!({ "security": { "mode": "Enforced" }, "zookeeper": { "enabled": true } });
-        let is_reported = |level| {
-            let member = json!({ "name": "prod-0", "slot": 0, "role": "voter", "state": "Alive", "since": at(0), "reason": "", "supportedLevel": level });
-            let cluster = cluster(&spec, &json!({ "members": [member] }));
-            image_too_old(&cluster.spec, &cluster.status.unwrap()).is_some()
-        };
-        assert_eq!([4, 5].map(is_reported), [true, false]);
     }
 }

@@ -13,7 +13,7 @@ const LEVEL_AVAILABLE: &str = "LevelAvailable";
 /// Has the leader raise the level, which checks the members. Returns the guard if that fails.
 pub(super) async fn raise(level: u32, leader: &Client) -> Option<Blocked> {
     let error = Box::pin(leader.raise_cluster_level(level)).await.err()?;
-    let is_unsupported = matches!(error.code(), Some(ErrorCode::RouteNotFound | ErrorCode::NotCaughtUp));
+    let is_unsupported = error.code() == Some(ErrorCode::NotCaughtUp);
     let guard = if is_unsupported { Guard::ImageTooOld } else { Guard::InFlight };
     Some(Blocked { guard, reason: format!("the members do not accept spec.level: {error}") })
 }

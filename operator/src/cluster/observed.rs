@@ -274,7 +274,7 @@ pub struct MemberResponse {
     pub cluster: ClusterView,
     /// `GET /v1/cluster/gossip`, if that request succeeded too.
     pub gossip: Option<GossipView>,
-    /// The end of its log, while it does not serve. Earlier releases do not report it.
+    /// The end of its log, while it does not serve.
     pub last_log: Option<LogPosition>,
     /// Its progress, if it is a standby.
     pub standby: Option<StandbyView>,

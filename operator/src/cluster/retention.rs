@@ -1,6 +1,5 @@
 //! Keeps the retention of a cluster equal to `spec.retention`.
 
-use holdfast_api::ErrorCode;
 use holdfast_api::client::{Client, ClientError};
 use holdfast_api::config::RetentionChange;
 use holdfast_crds::cluster::RetentionSpec;
@@ -10,9 +9,7 @@ use crate::cluster::plan::{Blocked, Guard};
 /// Sends the fields that differ to the leader. Returns the guard if that fails.
 pub(super) async fn apply(spec: &RetentionSpec, leader: &Client) -> Option<Blocked> {
     let error = update(spec, leader).await.err()?;
-    let guard = if error.code() == Some(ErrorCode::RouteNotFound) {
-        Guard::ImageTooOld
-    } else if matches!(&error, ClientError::Problem(problem) if !problem.retryable) {
+    let guard = if matches!(&error, ClientError::Problem(problem) if !problem.retryable) {
         Guard::ApplyFailed
     } else {
         Guard::InFlight

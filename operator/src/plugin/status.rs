@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use holdfast_api::cluster::Phase;
+use holdfast_api::cluster::{LevelView, Phase};
 use holdfast_api::terminal;
 use holdfast_crds::HoldfastCluster;
 use holdfast_crds::cluster::{ImageSpec, MemberState, MemberStatus};
@@ -16,7 +16,7 @@ use serde::Serialize;
 use crate::cluster::evidence::{
     self, GossipEvidence, MemberEvidence, PodEvidence, RaftEvidence, SelfReport, Sources, role_to_text,
 };
-use crate::cluster::observe::{self, ClusterLevels, LevelResponse};
+use crate::cluster::observe::{self, ClusterLevels};
 use crate::cluster::observed::{MemberResponse, Observed, Slot};
 use crate::cluster::validate::validate;
 use crate::members::{Members, url};
@@ -96,7 +96,7 @@ async fn query_member(
     target: &KubeTarget,
     members: &Members,
     pod: &MemberPod,
-) -> Option<(MemberResponse, LevelResponse)> {
+) -> Option<(MemberResponse, Option<LevelView>)> {
     let route = target.route_to(pod).await.ok()?;
     let client = members.client(&url(&route.endpoint(), pod.is_secured)).ok()?;
     let timeout = target.timeout.unwrap_or(if pod.is_ready { RESPONSE_TIMEOUT } else { NOT_READY_TIMEOUT });
@@ -233,7 +233,7 @@ impl StatusReport {
         self
     }
 
-    /// Whether the table has columns for versions. A status that an older operator wrote has none.
+    /// Whether the table has columns for versions. It has none if no member has responded.
     fn has_versions(&self) -> bool {
         self.members.iter().any(|member| member.version.is_some())
     }
@@ -570,14 +570,14 @@ prod-1 is Down: CrashLoopBackOff
         let mut cluster = cluster();
         let status = cluster.status.as_mut().unwrap();
         status.level = Some(1);
-        status.members[0].version = Some("0.2.0".to_owned());
+        status.members[0].version = Some("1.2.3".to_owned());
         status.members[0].supported_level = Some(2);
         let report = StatusReport::of_status(&cluster);
 
         let text = report.text(now());
         let table = "\
 MEMBER  ROLE    STATE  DURATION  NODE       VERSION  SUPPORTED-LEVEL
-prod-0  leader  Alive  1h0m      machine-a  0.2.0    2
+prod-0  leader  Alive  1h0m      machine-a  1.2.3    2
 prod-1  voter   Down   1h0m      machine-a  -        -
 ";
         assert!(text.contains("\nlevel    1\n") && text.contains(table), "{text}");

@@ -151,7 +151,11 @@ fn dry_run(format: OutputFormat, name: &str, status: &HoldfastClusterStatus) -> 
         Some(failed) => {
             Err(refused(name, &failed.message, "mend the cause; the operator checks again within a minute"))
         }
-        None => Err(refused(name, "the operator has not run the checks", "upgrade the operator to 0.4.0")),
+        None => Err(refused(
+            name,
+            "the operator has not run the checks",
+            "check that the operator runs, and try again",
+        )),
     }
 }
 

@@ -62,8 +62,6 @@ pub use stateful_set::{first_claim, stateful_set};
 const LABEL_POD_NAME: &str = "statefulset.kubernetes.io/pod-name";
 /// The name of the container port of the ZooKeeper API.
 pub(crate) const ZOOKEEPER_PORT_NAME: &str = port::ZOOKEEPER.name;
-/// The variable with which a secured member accepts ZooKeeper clients without TLS.
-pub(crate) const ALLOW_PLAINTEXT: &str = "HOLDFAST_ZOOKEEPER_ALLOW_PLAINTEXT";
 /// The annotations that keep Argo CD from deleting an object without an owner, which it can take for one of its own by a label.
 pub(crate) const KEPT_BY_GITOPS: [(&str, &str); 2] = [
     ("argocd.argoproj.io/compare-options", "IgnoreExtraneous"),

@@ -300,7 +300,7 @@ fn environment(identity: &Identity, shape: &PodShape) -> Vec<EnvVar> {
         ..EnvVar::default()
     };
     let plaintext = (shape.allows_plaintext && shape.security.is_some())
-        .then(|| (super::ALLOW_PLAINTEXT, "true".to_owned()));
+        .then(|| ("HOLDFAST_ZOOKEEPER_ALLOW_PLAINTEXT", "true".to_owned()));
     let values = values.into_iter().chain(etcd).chain(zookeeper).chain(plaintext).map(variable);
     std::iter::once(name).chain(values).collect()
 }

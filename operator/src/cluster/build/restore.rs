@@ -128,7 +128,6 @@ impl<'a> DataTask<'a> {
         if let Some(file) =
             variables.find(|variable| variable.name == KEY_FILE).and_then(|it| it.value.clone())
         {
-            // Not a variable: an older image would ignore that, and write plaintext.
             self.command.push(format!("--encryption-key-file={file}"));
             add_temporary_volume(&mut self.pod);
         } else if allows_plaintext {
@@ -136,7 +135,6 @@ impl<'a> DataTask<'a> {
         }
     }
 
-    /// Passes an option as a variable, which an older image ignores. It would reject a flag.
     fn add_variable(&mut self, name: &str, value: String) {
         let variable = EnvVar { name: name.to_owned(), value: Some(value), value_from: None };
         self.pod.containers[0].env.get_or_insert_default().push(variable);

@@ -5,7 +5,7 @@ use k8s_openapi::api::core::v1::{EnvVar, PodSpec};
 
 use crate::backup::store::{literal, mount_secret};
 
-/// Makes a member's pod that of a standby. These are flags, because an older image would ignore variables and wait as a member.
+/// Makes a member's pod that of a standby.
 pub(super) fn follow(pod: &mut PodSpec, standby: &StandbySpec) {
     let token = standby.token_secret_ref.as_ref().map(|secret| mount_secret(pod, "primary-token", secret));
     let ca = standby.ca_secret_ref.as_ref().map(|secret| mount_secret(pod, "primary-ca", secret));

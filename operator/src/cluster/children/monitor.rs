@@ -94,7 +94,6 @@ impl PolledCluster {
         });
         let hints = hints(&observed).into_iter().map(|AddressHint { to, about, request }| async move {
             let Some(client) = self.clients.client(to) else { return };
-            // Members of older releases reject the request, and wait for DNS.
             if let Err(error) = client.set_member_address(about, &request).await {
                 debug!(peer = request.peer, %error, "failed to send a pod's address to a member");
             }

@@ -5,7 +5,6 @@ mod assess;
 
 use std::time::Duration;
 
-use holdfast_api::ErrorCode;
 use holdfast_api::encryption::EncryptionView;
 use holdfast_crds::config::KeyRef;
 use holdfast_runtime::keys::KeyRing;
@@ -78,12 +77,6 @@ async fn query(observation: &Observation) -> Result<EncryptionView, String> {
     });
     let (_, address) = members.max().ok_or("no member responds")?;
     let client = observation.members.client(address).map_err(|error| error.to_string())?;
-    match client.with_deadline(STATUS_TIMEOUT).cluster_encryption().await {
-        Ok(view) => Ok(view.value),
-        Err(error) if error.code() == Some(ErrorCode::RouteNotFound) => {
-            Err("the members' image does not support encryption; set spec.image to a newer version"
-                .to_owned())
-        }
-        Err(error) => Err(error.to_string()),
-    }
+    let view = client.with_deadline(STATUS_TIMEOUT).cluster_encryption().await;
+    view.map(|view| view.value).map_err(|error| error.to_string())
 }

@@ -66,11 +66,7 @@ pub(super) async fn add_at(
     let ip =
         pod_ip(context, slot)?.parse().map_err(|_| StepError::Stale("the pod has no valid IP address"))?;
     // The leader must reach the node first, and DNS may have cached that a new pod's name does not exist.
-    let added = match leader.add_member_at(&request, ip).await {
-        // An older leader does not know the parameter.
-        Err(error) if error.code() == Some(ErrorCode::InvalidField) => leader.add_member(&request).await,
-        added => added,
-    };
+    let added = leader.add_member_at(&request, ip).await;
     outcome(if role == JoinRole::Observer { "add an observer" } else { "add a learner" }, added)
 }
 

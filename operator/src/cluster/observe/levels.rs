@@ -1,45 +1,26 @@
 //! Reads the cluster level, and the version and supported level of each member.
-//!
-//! The supported levels show whether an image supports the secure modes, and
-//! whether it is the first release.
 
 use std::collections::BTreeMap;
 
 use futures_util::future::try_join;
-use holdfast_api::ErrorCode;
 use holdfast_api::client::Client;
 use holdfast_api::cluster::{LevelView, MemberProblem, NodeId};
 use tracing::debug;
 
 use crate::cluster::observed::{MemberResponse, Observed, Slot};
 
-/// The only level that a release without `GET /v1/cluster/level` supports.
-const FIRST_LEVEL: u32 = 1;
-
-/// A member's response to `GET /v1/cluster/level`.
-#[derive(Debug)]
-pub(crate) enum LevelResponse {
-    View(LevelView),
-    /// The member runs a release without levels.
-    RouteMissing,
-    Failed,
-}
-
 /// Requests the levels while `status`, the status request to the same member, runs. Gives up when `status`
 /// fails, so that a member that is down costs no additional time.
 pub(crate) async fn with_level<T>(
     client: &Client,
     status: impl Future<Output = Option<T>>,
-) -> Option<(T, LevelResponse)> {
+) -> Option<(T, Option<LevelView>)> {
     let level = async {
-        Ok(match Box::pin(client.cluster_level()).await {
-            Ok(response) => LevelResponse::View(response.value),
-            Err(error) if error.code() == Some(ErrorCode::RouteNotFound) => LevelResponse::RouteMissing,
-            Err(error) => {
-                debug!(%error, "cluster level request failed");
-                LevelResponse::Failed
-            }
-        })
+        let response = Box::pin(client.cluster_level()).await;
+        Ok(response
+            .inspect_err(|error| debug!(%error, "cluster level request failed"))
+            .ok()
+            .map(|it| it.value))
     };
     try_join(async { status.await.ok_or(()) }, level).await.ok()
 }
@@ -77,25 +58,18 @@ impl ClusterLevels {
         &mut self,
         observed: &mut Observed,
         slot: Slot,
-        responses: Option<(MemberResponse, LevelResponse)>,
+        responses: Option<(MemberResponse, Option<LevelView>)>,
     ) {
         let Some((status, level)) = responses else { return };
         let node = status.cluster.node_id;
         self.versions.extend(status.cluster.version.clone().map(|version| (node, version)));
-        let level = match level {
-            LevelResponse::View(view) => {
-                for member in view.members {
-                    self.versions.extend(member.version.map(|version| (member.id, version)));
-                    self.supported.extend(member.supported_level.map(|level| (member.id, level)));
-                }
-                Some(view.level)
+        let level = level.map(|view| {
+            for member in view.members {
+                self.versions.extend(member.version.map(|version| (member.id, version)));
+                self.supported.extend(member.supported_level.map(|level| (member.id, level)));
             }
-            LevelResponse::RouteMissing => {
-                self.supported.insert(node, FIRST_LEVEL);
-                Some(FIRST_LEVEL)
-            }
-            LevelResponse::Failed => None,
-        };
+            view.level
+        });
         // A pod may hold no data yet, or the data of another cluster.
         if status.cluster.cluster_id.is_some() && status.cluster.cluster_id == observed.status.cluster_id {
             self.level = self.level.max(level);
@@ -124,7 +98,7 @@ mod tests {
     use holdfast_api::{ErrorCode, Problem};
     use tokio::net::TcpListener;
 
-    use super::{ClusterLevels, LevelResponse, with_level};
+    use super::{ClusterLevels, with_level};
     use crate::cluster::observed::{MemberResponse, Slot};
     use crate::fixtures::{desired, node, observed, view};
     use crate::members::Members;
@@ -134,25 +108,25 @@ mod tests {
     }
 
     /// The view of a member that supports level 2 and reaches no other member.
-    fn own_view(slot: u32, level: u32) -> LevelResponse {
+    fn own_view(slot: u32, level: u32) -> LevelView {
         let member = |other: u32| {
             let is_own = other == slot;
             let version = is_own.then(|| "2.0.0".to_owned());
             MemberLevelView::new(node(other), format!("prod-{other}"), version, is_own.then_some(2))
         };
-        LevelResponse::View(LevelView::new(level, (0..3).map(member).collect()))
+        LevelView::new(level, (0..3).map(member).collect())
     }
 
     #[test]
-    fn old_new_and_unresponsive_members_are_distinguished() {
+    fn a_member_has_the_version_and_the_level_that_were_reported() {
         let mut observed = observed(&desired(|_| {}), 3);
         let mut levels = ClusterLevels::default();
-        levels.record(&mut observed, Slot(0), Some((status(0), LevelResponse::RouteMissing)));
-        levels.record(&mut observed, Slot(1), Some((status(1), own_view(1, 1))));
+        levels.record(&mut observed, Slot(0), Some((status(0), None)));
+        levels.record(&mut observed, Slot(1), Some((status(1), Some(own_view(1, 1)))));
         levels.record(&mut observed, Slot(2), None);
 
         assert_eq!(levels.level, Some(1));
-        assert_eq!([0, 1, 2].map(|slot| levels.supported_level(node(slot))), [Some(1), Some(2), None]);
+        assert_eq!([0, 1, 2].map(|slot| levels.supported_level(node(slot))), [None, Some(2), None]);
         let versions = [0, 1, 2].map(|slot| levels.version(node(slot)));
         assert_eq!(versions, [Some("1.2.3".to_owned()), Some("2.0.0".to_owned()), None]);
     }
@@ -163,24 +137,24 @@ mod tests {
         let mut levels = ClusterLevels::default();
         let mut foreign = status(2);
         foreign.cluster.cluster_id = Some("another".to_owned());
-        levels.record(&mut observed, Slot(0), Some((status(0), own_view(0, 2))));
-        levels.record(&mut observed, Slot(1), Some((status(1), own_view(1, 1))));
-        levels.record(&mut observed, Slot(2), Some((foreign, own_view(2, 3))));
+        levels.record(&mut observed, Slot(0), Some((status(0), Some(own_view(0, 2)))));
+        levels.record(&mut observed, Slot(1), Some((status(1), Some(own_view(1, 1)))));
+        levels.record(&mut observed, Slot(2), Some((foreign, Some(own_view(2, 3)))));
 
         assert_eq!(levels.level, Some(2));
     }
 
     #[tokio::test]
-    async fn a_member_without_the_level_route_still_has_a_status() {
+    async fn a_member_whose_level_request_fails_still_has_a_status() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let client = Members::new(None).client(&listener.local_addr().unwrap().to_string()).unwrap();
         let problem = serde_json::to_string(&Problem::new(ErrorCode::RouteNotFound, "no route")).unwrap();
         let response = (StatusCode::NOT_FOUND, [(header::CONTENT_TYPE, "application/problem+json")], problem);
-        let old_member = Router::new().fallback(move || ready(response.clone()));
-        tokio::spawn(async move { axum::serve(listener, old_member).await });
+        let member = Router::new().fallback(move || ready(response.clone()));
+        tokio::spawn(async move { axum::serve(listener, member).await });
 
         let responses = with_level(&client, ready(Some(status(0)))).await;
 
-        assert!(matches!(responses, Some((_, LevelResponse::RouteMissing))), "{responses:?}");
+        assert!(matches!(responses, Some((_, None))), "{responses:?}");
     }
 }

@@ -33,7 +33,7 @@ use crate::cluster::observed::{Observed, ObservedPod, ObservedPvc, ObservedSlot,
 use crate::kubernetes::{CallError, failed};
 use crate::members::{self, Members, STATUS_TIMEOUT, admin_token};
 
-pub(crate) use levels::{ClusterLevels, LevelResponse, with_level};
+pub(crate) use levels::{ClusterLevels, with_level};
 pub(crate) use obstacles::of_job as job_obstacle;
 pub(crate) use responses::{MemberClients, query_status};
 pub(crate) use tasks::job_state;
@@ -156,19 +156,15 @@ pub async fn objects(kube: &kube::Client, cluster: &HoldfastCluster) -> Result<O
     Ok(Observation { observed, members, pods, set_metadata, pvc_metadata, template_mode, keys, tls })
 }
 
-/// Reads the restore Job of a cluster that is bootstrapped from a backup, or that the operator of 0.3.0 was recovering.
-/// Ignores a foreign Job of that name,
-/// which the operator must not delete.
+/// Reads the restore Job of a cluster that is bootstrapped from a backup. Ignores a foreign Job of that name, which the
+/// operator must not delete.
 async fn restore_job(
     kube: &kube::Client,
     cluster: &HoldfastCluster,
     name: &str,
     namespace: &str,
 ) -> Result<Option<Job>, CallError> {
-    if cluster.spec.bootstrap.is_none()
-        && cluster.spec.standby.is_none()
-        && cluster.status.as_ref().is_none_or(|status| status.recovery.is_none())
-    {
+    if cluster.spec.bootstrap.is_none() {
         return Ok(None);
     }
     let jobs: Api<Job> = Api::namespaced(kube.clone(), namespace);

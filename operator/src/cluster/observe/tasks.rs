@@ -45,7 +45,7 @@ pub(super) async fn of_job(kube: &kube::Client, job: &Job, pods: &[Pod]) -> Obse
         uid: job.uid().unwrap_or_default(),
         state: job_state(job, pods),
         obstacle: Box::pin(obstacles::of_job(kube, job, pods)).await,
-        claim_uid: annotation(&job.metadata, names::ANNOTATION_CLAIM_UID),
+        claim_uid: None,
         slot: None,
         is_stranded: false,
     }

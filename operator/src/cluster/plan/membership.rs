@@ -12,9 +12,6 @@ use crate::cluster::observed::Slot;
 use crate::cluster::plan::bootstrap::all_data_lost;
 use crate::cluster::plan::{Activity, Guard, ProposedAction, Situation, Step};
 
-/// The maximum age of a stale DNS record after a pod restart: the default cache TTL of 30 s, plus pod startup time.
-const STALE_DNS_SECONDS: i64 = 45;
-
 /// Blocks the plan while there is no leader, because the operator cannot know what is really broken.
 pub(super) fn await_leader(situation: &Situation<'_>) -> Option<ProposedAction> {
     if situation.leader_view.is_some() {
@@ -185,34 +182,6 @@ pub(super) fn transfer_leadership(
         (leaves, situation.health_problem(voter).is_some(), is_outdated, voter.slot)
     };
     let successor = others.min_by_key(rank)?;
-    if let Some(voter) = voter_with_stale_dns(situation, successor) {
-        let reason = format!(
-            "{} may run the first release, which finds its peers only by DNS, and DNS can have the old address \
-             of {} for {STALE_DNS_SECONDS} seconds after its restart",
-            successor.name, voter.name
-        );
-        return Some(ProposedAction::hold(activity, "transfer leadership", Guard::CatchingUp, reason));
-    }
     let step = Step::TransferLeader { from: leader.node?, to: successor.node? };
     Some(ProposedAction::step(activity, step))
-}
-
-/// Returns a voter that started so recently that a successor of the first release may be cut off from it. Such a
-/// successor cannot report its connections, and the clients of a voter without a leader lose their locks.
-fn voter_with_stale_dns<'s>(
-    situation: &'s Situation<'_>,
-    successor: &MemberEvidence,
-) -> Option<&'s MemberEvidence> {
-    let status = situation.observed.status.members.iter().find(|member| member.name == successor.name);
-    let is_newer = status.and_then(|member| member.supported_level).is_some_and(|level| level > 1);
-    // An unhealthy voter is for the invariants to report.
-    if is_newer || situation.voters().any(|voter| situation.health_problem(voter).is_some()) {
-        return None;
-    }
-    let mut followers = situation.voters().filter(|voter| !situation.is_leader(voter));
-    followers.find(|voter| {
-        // A member stays Alive through a quick restart, and a slow one ends long after the pod was created.
-        let created = voter.slot.and_then(|slot| situation.pod(slot)?.created);
-        !situation.is_older(created.max(Some(voter.since)), STALE_DNS_SECONDS)
-    })
 }

@@ -10,6 +10,7 @@
 //! | `standby` | Running standbys, promoting one, and making a replaced cluster a standby. |
 //! | `stateful_set` | Creating the StatefulSet, and giving every member a pod. |
 //! | `volumes` | Expanding volumes. |
+//! | `old_members` | Members that are too old for a rolling update. |
 //! | `rollout` | Rolling updates. |
 //! | `bootstrap`, `ownership` | Bootstrapping once, and recording the cluster ID. |
 //! | `membership` | Waiting for a leader, and adding and removing members. |
@@ -27,6 +28,7 @@ mod intent;
 pub mod invariants;
 mod membership;
 mod observers;
+mod old_members;
 mod ownership;
 pub(crate) mod recovery;
 mod repair;
@@ -218,7 +220,7 @@ pub enum Guard {
     PodBlocked,
     /// The API server rejects a request of the operator, or a foreign object has the name of one of the cluster's.
     ApplyFailed,
-    /// The members' image does not support a field of the spec.
+    /// A member is too old for the operator, or for `spec.level`.
     ImageTooOld,
     /// The source of the members' certificate has no usable one.
     CertificateUnavailable,
@@ -284,7 +286,7 @@ type PlanRule = fn(&Situation<'_>) -> Option<ProposedAction>;
 
 /// The rules, most urgent first. Those that need no leader precede those that do, and those that restore a
 /// member precede those that stop one.
-const RULES: [PlanRule; 39] = [
+const RULES: [PlanRule; 40] = [
     // The cluster is being deleted, or no member may start.
     deletion::delete_cluster,
     stateful_set::await_earlier,
@@ -295,6 +297,7 @@ const RULES: [PlanRule; 39] = [
     // These stop no working member, and they fix a broken template or a full disk.
     stateful_set::update_template,
     volumes::grow,
+    old_members::await_restart,
     stateful_set::delete_pod_without_pvc,
     standby::follow,
     rollout::replace_failing,

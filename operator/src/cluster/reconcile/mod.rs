@@ -17,7 +17,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::ObjectReference;
 use kube::core::DeserializeGuard;
 use kube::{Api, Resource, ResourceExt};
-use tracing::{debug, info, warn};
+use tracing::{debug, info};
 
 use crate::cluster::children::ChildError;
 use crate::cluster::conditions::needs_user_action;
@@ -50,9 +50,6 @@ const REQUEUE_REJECTED: Duration = Duration::from_secs(3);
 const TEXT_WRITE_INTERVAL: Duration = Duration::from_secs(10);
 /// Requeue delay for a cluster that is invalid or belongs to another operator.
 const REQUEUE_UNMANAGED: Duration = Duration::from_secs(300);
-/// How long the status omits the fields that an outdated CRD has pruned. With them it would always differ from
-/// the stored status, and every reconcile would write it.
-const PRUNED_RETRY: Duration = Duration::from_secs(30);
 
 /// Failure of a reconcile.
 #[derive(Debug, thiserror::Error)]
@@ -173,14 +170,8 @@ impl<'a> ClusterReconciler<'a> {
             let spec = self.cluster.spec.clone();
             self.context.memories.with(&self.reference, |memory| memory.last_valid = Some(spec));
         }
-        let security = security::reconcile(
-            self.context,
-            &self.cluster,
-            &mut self.desired,
-            &mut observation,
-            &levels,
-            self.now,
-        );
+        let security =
+            security::reconcile(self.context, &self.cluster, &mut self.desired, &mut observation, self.now);
         let mut security = Box::pin(security).await;
         let encryption =
             Box::pin(encryption::observe(&self.context.kube, &self.desired, &observation)).await?;
@@ -298,8 +289,7 @@ impl<'a> ClusterReconciler<'a> {
     fn with_apis(&mut self, mut plan: Plan, observed: &Observed, levels: &ClusterLevels) -> Plan {
         let mut unused = effects::UnusedNamespaces::new();
         if plan.decision == Decision::Done {
-            unused = effects::unused_namespaces(&self.cluster.spec, &levels.refusals);
-            self.stalls.extend(effects::image_too_old(&self.cluster.spec, &observed.status));
+            unused = effects::unused_namespaces(&levels.refusals);
             for refusal in levels.refusals.values() {
                 self.stalls.push(stalls::api(refusal.detail.clone(), &self.desired, observed, self.now));
                 plan.look_again = plan.look_again.min(REQUEUE_REJECTED);
@@ -407,10 +397,7 @@ impl<'a> ClusterReconciler<'a> {
             self.now,
         );
         effects::report_variables(&mut next.conditions, &self.cluster, self.now);
-        let pruned_at = self.context.memories.with(&self.reference, |memory| memory.levels_pruned_at);
-        if pruned_at.is_none_or(|pruned_at| pruned_at.elapsed() > PRUNED_RETRY) {
-            status::add_levels(&mut next, levels);
-        }
+        status::add_levels(&mut next, levels);
         super::level::report(&mut next, self.now);
         next.image.get_or_insert_with(|| inherited_image(&self.cluster, &self.context.image));
         if let Decision::Step(step) = &plan.decision {
@@ -433,32 +420,12 @@ impl<'a> ClusterReconciler<'a> {
             }),
         };
         if is_due {
-            let has_levels = status::has_levels(&next);
             let written = execute::write_status(&self.context.kube, &self.cluster, next).await?;
-            if has_levels {
-                self.set_levels_pruned(!written.status.as_ref().is_some_and(status::has_levels));
-            }
             self.cluster.metadata = written.metadata;
             self.cluster.status = written.status;
         }
         self.report_new_guards(&earlier, &reported).await;
         Ok(())
-    }
-
-    /// Records whether the API server pruned the version and level fields, as it does under an outdated CRD.
-    fn set_levels_pruned(&self, is_pruned: bool) {
-        let earlier = self.context.memories.with(&self.reference, |memory| {
-            std::mem::replace(&mut memory.levels_pruned_at, is_pruned.then(Instant::now))
-        });
-        if is_pruned && earlier.is_none() {
-            let Identity { name, namespace, .. } = &self.desired.identity;
-            warn!(
-                cluster = name,
-                namespace,
-                "the installed HoldfastCluster CRD lacks the status fields for versions and levels; apply \
-                 the CRDs of this release"
-            );
-        }
     }
 
     /// Returns the plan as the status reports it: a step that was just rejected appears as blocked.

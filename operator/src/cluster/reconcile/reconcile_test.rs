@@ -6,14 +6,13 @@ use holdfast_crds::names::ANNOTATION_LAST_VALID_SPEC;
 use kube::core::Status;
 use serde_json::{Value, json};
 
-use super::{ClusterReconciler, PRUNED_RETRY, REQUEUE_NOW, reconcile};
+use super::{ClusterReconciler, REQUEUE_NOW, reconcile};
 use crate::cluster::context::ClusterContext;
 use crate::cluster::last_valid::InEffect;
-use crate::cluster::observe::{ClusterLevels, LevelResponse};
-use crate::cluster::observed::{MemberResponse, Slot};
+use crate::cluster::observe::ClusterLevels;
 use crate::cluster::plan::plan;
 use crate::fixtures::api_server::ApiServer;
-use crate::fixtures::{NAME, at, cluster, context, desired, node, observed, view};
+use crate::fixtures::{NAME, at, cluster, context, desired, node, observed};
 
 const CLUSTER: &str = "holdfastclusters/prod";
 
@@ -318,57 +317,6 @@ async fn a_running_open_cluster_gets_one_warning() {
     });
     assert_eq!(reasons.iter().filter(|found| **found == json!(["Warning", "ClientsOpen"])).count(), 1);
     assert!(!server.changes().iter().any(|change| change.starts_with("PATCH events")));
-}
-
-/// Writes the status of a healthy cluster whose members run a release without levels. Returns the stored status.
-async fn write_healthy_status(server: &ApiServer, context: &ClusterContext) -> Value {
-    let cluster: HoldfastCluster = serde_json::from_value(server.object(CLUSTER).unwrap()).unwrap();
-    let desired = desired(|_| {});
-    let mut observed = observed(&desired, 3);
-    let mut levels = ClusterLevels::default();
-    observed.status = cluster.status.clone().unwrap_or(observed.status);
-    for slot in 0..3 {
-        let status = MemberResponse::new(view(slot, 3), None);
-        levels.record(&mut observed, Slot(slot), Some((status, LevelResponse::RouteMissing)));
-    }
-    let in_effect = InEffect { spec: cluster.spec.clone(), desired, faults: Vec::new() };
-    let mut reconciler = ClusterReconciler::new(context, cluster, in_effect);
-    let plan = plan(&reconciler.desired, &observed, reconciler.now);
-    Box::pin(reconciler.write_status(&observed, &levels, &plan)).await.unwrap();
-    server.object(CLUSTER).unwrap()["status"].clone()
-}
-
-#[tokio::test]
-async fn level_fields_that_an_outdated_crd_prunes_cause_no_write_loop_and_return_with_a_new_crd() {
-    let server = server(|_| {});
-    let context = context(&server);
-    server.prune_status(|status| {
-        status.as_object_mut().unwrap().remove("level");
-        for member in status["members"].as_array_mut().unwrap() {
-            member
-                .as_object_mut()
-                .unwrap()
-                .retain(|field, _| field != "version" && field != "supportedLevel");
-        }
-    });
-    for _ in 0..3 {
-        assert_eq!(Box::pin(write_healthy_status(&server, &context)).await["level"], Value::Null);
-    }
-    assert_eq!(changes(&server).len(), 1);
-
-    server.prune_status(|_| {});
-    context.memories.with(&kube::Resource::object_ref(&cluster(|_| {}), &()), |memory| {
-        memory.levels_pruned_at = memory.levels_pruned_at.unwrap().checked_sub(PRUNED_RETRY);
-    });
-    for _ in 0..3 {
-        let status = Box::pin(write_healthy_status(&server, &context)).await;
-        let member = &status["members"][2];
-        assert_eq!(
-            json!([status["level"], member["version"], member["supportedLevel"]]),
-            json!([1, "1.2.3", 1])
-        );
-    }
-    assert_eq!(changes(&server).len(), 2);
 }
 
 #[tokio::test]

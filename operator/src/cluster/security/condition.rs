@@ -5,7 +5,6 @@ use holdfast_crds::cluster::{SecurityMode, SecurityStatus};
 use holdfast_runtime::pki::CertificateInfo;
 use jiff::{SignedDuration, Timestamp};
 
-use crate::cluster::build::ALLOW_PLAINTEXT;
 use crate::cluster::desired::Desired;
 use crate::cluster::observe::Observation;
 use crate::condition::{ConditionStatus, ConditionValue};
@@ -77,12 +76,7 @@ pub(super) fn with_plaintext(
     desired: &Desired,
     observation: &Observation,
 ) -> ConditionValue {
-    // A member of 0.3.0 does not report it.
-    let containers =
-        observation.pods.values().filter_map(|pod| pod.spec.as_ref()).flat_map(|pod| &pod.containers);
-    let mut variables = containers.flat_map(|container| container.env.iter().flatten());
     let is_allowed = desired.pods.allows_plaintext
-        || variables.any(|variable| variable.name == ALLOW_PLAINTEXT)
         || observation.observed.responses().any(|response| response.allows_plaintext);
     if !is_allowed || secured.status != ConditionStatus::True {
         return secured;

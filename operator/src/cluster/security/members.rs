@@ -4,7 +4,6 @@ use futures_util::future::join_all;
 use holdfast_api::ErrorCode;
 use holdfast_api::access::AccessStatus;
 use holdfast_api::client::Client;
-use holdfast_crds::names;
 use k8s_openapi::api::core::v1::Pod;
 use kube::api::Patch;
 use kube::{Api, ResourceExt};
@@ -12,15 +11,11 @@ use serde_json::json;
 use tracing::debug;
 
 use crate::cluster::build::mode_of;
-use crate::cluster::desired::Desired;
-use crate::cluster::observe::{ClusterLevels, Observation};
-use crate::cluster::observed::{ObservedSlot, Slot};
-use crate::cluster::plan::{Blocked, Guard};
+use crate::cluster::observe::Observation;
+use crate::cluster::observed::Slot;
 use crate::kubernetes::patch_params;
 use crate::members::Members;
 
-/// The lowest cluster level whose versions support the secure modes.
-const SECURE_LEVEL: u32 = 2;
 /// Annotation on pods. Any change to a pod makes its kubelet update the mounted Secrets, which it otherwise does only
 /// every 60 to 90 seconds.
 const ANNOTATION_REFRESH: &str = "holdfast.dev/refresh-secrets";
@@ -69,31 +64,4 @@ pub(super) async fn refresh(pods: &Api<Pod>, pod: &Pod, version: &str) {
     if let Err(error) = pods.patch(&pod.name_any(), &patch_params(), &patch).await {
         debug!(pod = pod.name_any(), %error, "failed to annotate the pod; its Secrets are updated later");
     }
-}
-
-/// Returns the guard if the desired image does not support the secure modes: an open member that runs it reports so,
-/// or a secured one rejects the flag.
-pub(super) fn image_too_old(
-    desired: &Desired,
-    observation: &Observation,
-    levels: &ClusterLevels,
-) -> Option<Blocked> {
-    let image = &desired.pods.image.reference;
-    let has_image = |pod: &Pod| {
-        let mut containers = pod.spec.iter().flat_map(|spec| &spec.containers);
-        containers.any(|one| one.name == names::CONTAINER && one.image.as_ref() == Some(image))
-    };
-    let is_too_old = |seen: &ObservedSlot| {
-        let level = seen.answer.as_ref().and_then(|answer| levels.supported_level(answer.cluster.node_id));
-        let end = seen.pod.as_ref().and_then(|pod| pod.unsettled_end());
-        level.is_some_and(|level| level < SECURE_LEVEL)
-            || end.is_some_and(|end| end.message.contains("unexpected argument '--access"))
-    };
-    let mut pods = observation.pods.iter();
-    pods.any(|(slot, pod)| has_image(pod) && observation.observed.slots.get(slot).is_some_and(is_too_old))
-        .then(|| {
-            let reason =
-                format!("image {image} does not support spec.security; set spec.image to a newer version");
-            Blocked { guard: Guard::ImageTooOld, reason }
-        })
 }

@@ -42,7 +42,7 @@ use crate::cluster::conditions::SECURED;
 use crate::cluster::context::ClusterContext;
 use crate::cluster::desired::Desired;
 use crate::cluster::events::ClusterEvent;
-use crate::cluster::observe::{ClusterLevels, Observation};
+use crate::cluster::observe::Observation;
 use crate::cluster::plan::{Blocked, Guard};
 use crate::cluster::security::certificates::{Certificates, not_applied};
 use crate::cluster::security::mode::ModeInputs;
@@ -77,7 +77,6 @@ pub(crate) async fn reconcile(
     cluster: &HoldfastCluster,
     desired: &mut Desired,
     observation: &mut Observation,
-    levels: &ClusterLevels,
     now: Timestamp,
 ) -> SecurityOutcome {
     let pods = observation.pods.values().map(|pod| mode_of(pod.spec.as_ref()));
@@ -98,7 +97,7 @@ pub(crate) async fn reconcile(
         modes,
         now,
     };
-    let (status, state, look_again) = Box::pin(pass.run(levels)).await;
+    let (status, state, look_again) = Box::pin(pass.run()).await;
     let SecurityPass { modes, reports, blocked, .. } = pass;
     let certificate = state.as_ref().map(|state| &state.set.certificate);
     let secured = condition::secured(&status, &modes, &reports, certificate, now);
@@ -154,7 +153,7 @@ struct SecurityPass<'a> {
 }
 
 impl SecurityPass<'_> {
-    async fn run(&mut self, levels: &ClusterLevels) -> (SecurityStatus, Option<TlsState>, Option<Duration>) {
+    async fn run(&mut self) -> (SecurityStatus, Option<TlsState>, Option<Duration>) {
         let desired = self.desired;
         let observed = &self.observation.observed;
         let earlier = observed.status.security.clone().unwrap_or_default();
@@ -176,7 +175,6 @@ impl SecurityPass<'_> {
                 Ok(responses) => accepted = responses,
                 Err(blocked) => self.blocked.push(blocked),
             }
-            self.blocked.extend(members::image_too_old(desired, self.observation, levels));
         }
         let own = self.tls.as_ref().filter(|secret| certificates::is_own(secret, desired));
         let state = own.and_then(certificates::state_of);

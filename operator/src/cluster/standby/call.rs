@@ -56,10 +56,6 @@ pub(crate) fn is_refusal(error: &ClientError) -> bool {
 
 /// Describes a failed call in the terms of the resource.
 pub(crate) fn refusal(error: &ClientError) -> Blocked {
-    if error.is_unsupported() {
-        let reason = "a switch needs standbys of 0.4.0 or later; set spec.image".to_owned();
-        return Blocked { guard: Guard::ImageTooOld, reason };
-    }
     match error {
         ClientError::Problem(problem) if is_refusal(error) => {
             Blocked { guard: Guard::SwitchRefused, reason: with_fields(&problem.detail) }

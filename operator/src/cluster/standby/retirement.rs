@@ -2,19 +2,15 @@
 
 use futures_util::future::join_all;
 use holdfast_api::succession::PredecessorView;
-use holdfast_crds::names;
 use jiff::Timestamp;
-use k8s_openapi::api::batch::v1::Job;
-use kube::api::DeleteParams;
-use kube::{Api, ResourceExt};
 use tracing::debug;
 
 use super::{all, call};
 use crate::cluster::desired::Desired;
-use crate::cluster::observe::{Observation, job_state};
-use crate::cluster::observed::{JobState, MemberResponse};
+use crate::cluster::observe::Observation;
+use crate::cluster::observed::MemberResponse;
 use crate::condition::{ConditionStatus, ConditionValue, reason_of, set_condition};
-use crate::kubernetes::{CallError, failed};
+use crate::kubernetes::CallError;
 
 pub(in crate::cluster) const PRIMARY_RETIRED: &str = "PrimaryRetired";
 
@@ -45,7 +41,7 @@ pub(in crate::cluster) async fn retire_primary(
             Box::pin(lend_token(kube, desired, observation, &old.cluster_id)).await?;
             RETIRING
         }
-        None => Box::pin(of_released_job(kube, desired)).await?,
+        None => NOT_RETIRED,
     };
     let status = if reason == RETIRED.0 { ConditionStatus::True } else { ConditionStatus::False };
     let value = ConditionValue { status, reason: reason.into(), message: message.to_owned() };
@@ -63,8 +59,6 @@ const RETIRING: Finding = (
     "Retiring",
     "the primary is retired as soon as it responds, if the standbys had its role admin or adminTokenSecretRef is set",
 );
-const RETIRE_FAILED: Finding =
-    ("RetireFailed", "the Job that retires the primary has failed; run `holdfast cluster retire` there");
 
 /// Returns the primary that a member's cluster has replaced.
 fn predecessor(response: &MemberResponse) -> Option<&PredecessorView> {
@@ -94,23 +88,4 @@ async fn lend_token(
         }
     }
     Ok(())
-}
-
-/// Reports the Job with which the operator of 0.3.0 retires a primary, and deletes it if the spec no longer has its token.
-async fn of_released_job(kube: &kube::Client, desired: &Desired) -> Result<Finding, CallError> {
-    let jobs: Api<Job> = Api::namespaced(kube.clone(), &desired.identity.namespace);
-    let name = names::retire_job(&desired.identity.name);
-    let is_own = |job: &Job| job.owner_references().iter().any(|owner| owner.uid == desired.identity.uid);
-    let found = jobs.get_opt(&name).await.map_err(failed("read the Job that retires the primary"))?;
-    let Some(job) = found.filter(is_own) else { return Ok(NOT_RETIRED) };
-    let promotion = desired.standby.as_ref().and_then(|standby| standby.promote.as_ref());
-    if promotion.is_none_or(|it| it.admin_token_secret_ref.is_none()) && !desired.is_paused {
-        let deleted = jobs.delete(&name, &DeleteParams::background()).await;
-        deleted.map_err(failed("delete the Job that retires the primary"))?;
-    }
-    Ok(match job_state(&job, &[]) {
-        JobState::Succeeded => RETIRED,
-        JobState::Running => RETIRING,
-        JobState::Failed(_) => RETIRE_FAILED,
-    })
 }

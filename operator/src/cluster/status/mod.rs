@@ -91,12 +91,6 @@ pub(crate) fn add_levels(status: &mut HoldfastClusterStatus, levels: &ClusterLev
     }
 }
 
-/// Whether a status has any field that [`add_levels`] sets.
-pub(crate) fn has_levels(status: &HoldfastClusterStatus) -> bool {
-    status.level.is_some()
-        || status.members.iter().any(|member| member.version.is_some() || member.supported_level.is_some())
-}
-
 /// The status of an invalid resource that has no earlier valid spec: the last known state, and what is wrong.
 pub(crate) fn of_invalid(
     earlier: &HoldfastClusterStatus,
@@ -196,7 +190,7 @@ fn versions(observed: &Observed) -> Option<VersionRange> {
 }
 
 /// Returns the sort key of a version: 0.10 follows 0.9, and 1.0 follows 1.0-rc.1.
-fn version_order(version: &str) -> (Vec<u64>, bool, &str) {
+pub(super) fn version_order(version: &str) -> (Vec<u64>, bool, &str) {
     let (numbers, rest) = version.split_once('-').unwrap_or((version, ""));
     let numbers = numbers.split('.').map(|number| number.parse().unwrap_or(0)).collect();
     (numbers, rest.is_empty(), rest)

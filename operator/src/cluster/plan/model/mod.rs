@@ -38,6 +38,8 @@ const KUBE_NODES: usize = 7;
 pub(crate) const BROKEN: &str = "broken";
 /// The template whose image is too old for the cluster's data.
 pub(crate) const TOO_OLD: &str = "too-old";
+/// The template whose members are too old for a rolling update.
+pub(crate) const OLD_RELEASE: &str = "old-release";
 /// The hash of a template whose Secret lacks the encryption key.
 pub(crate) const WRONG_KEY: &str = "wrong-key";
 
@@ -57,8 +59,6 @@ pub(crate) struct ClusterModel {
     /// For each Kubernetes node, the time since which it is unreachable.
     pub(crate) kube_nodes: [Option<Timestamp>; KUBE_NODES],
     pub(crate) can_grow_volumes: bool,
-    /// The cluster level that every member reports to support.
-    pub(crate) supported_level: Option<i64>,
     /// The guarantees that were broken.
     pub(crate) violations: Vec<String>,
     /// The executed steps, each with its name and subject.
@@ -145,7 +145,6 @@ impl ClusterModel {
             other: None,
             kube_nodes: [None; KUBE_NODES],
             can_grow_volumes: true,
-            supported_level: Some(2),
             violations: Vec::new(),
             steps: Vec::new(),
             is_released: false,
@@ -176,6 +175,13 @@ impl ClusterModel {
 
     pub(crate) fn change_template(&mut self, spec_hash: &str) {
         self.desired.spec_hash = SpecHash(spec_hash.to_owned());
+    }
+
+    /// Deletes the pods of old members together, as the guard `ImageTooOld` asks.
+    pub(crate) fn delete_old_pods(&mut self) {
+        for pod in self.pods.values_mut().filter(|pod| pod.spec_hash.0 == OLD_RELEASE) {
+            pod.is_deleting = true;
+        }
     }
 
     /// Wipes the disk in a slot. Its pod restarts with a new node ID.

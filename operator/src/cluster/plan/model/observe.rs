@@ -8,7 +8,9 @@ use holdfast_api::cluster::{
 use holdfast_api::gossip::{GossipNode, GossipView, NodeRecord, NodeStatus, RaftRole};
 use holdfast_crds::names;
 
-use super::{BROKEN, ClusterModel, ModelDisk, ModelMembership, ModelPod, ModelPvc, TOO_OLD, WRONG_KEY};
+use super::{
+    BROKEN, ClusterModel, ModelDisk, ModelMembership, ModelPod, ModelPvc, OLD_RELEASE, TOO_OLD, WRONG_KEY,
+};
 use crate::cluster::observed::{
     KubeNode, KubeNodeState, MemberResponse, Observed, ObservedPod, ObservedPvc, ObservedSlot,
     ObservedStatefulSet, Slot, Termination, VolumeState,
@@ -161,7 +163,9 @@ impl ClusterModel {
             removed: disk.membership.iter().flat_map(|now| now.removed.iter().copied()).collect(),
             quorum_ack_ms: None,
             snapshot_progress: None,
-            version: None,
+            version: Some(
+                if self.pods[&slot].spec_hash.0 == OLD_RELEASE { "0.3.9" } else { "0.10.0" }.to_owned(),
+            ),
         };
         self.with_succession(slot, MemberResponse::new(cluster, Some(self.gossip(disk))))
     }

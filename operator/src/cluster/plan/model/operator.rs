@@ -6,7 +6,7 @@ use holdfast_crds::cluster::{Grant, MemberStatus, Outcome, PastStep};
 use holdfast_crds::names;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
-use super::{ClusterModel, ModelDisk, ModelPvc, ModelStatefulSet};
+use super::{ClusterModel, ModelDisk, ModelPvc, ModelStatefulSet, OLD_RELEASE};
 use crate::cluster::evidence::{MemberEvidence, assess, role_to_text};
 use crate::cluster::observed::{JobState, ObservedJob, Slot};
 use crate::cluster::plan::invariants::check;
@@ -37,6 +37,13 @@ impl ClusterModel {
         let Plan { decision, activity, .. } = plan(&self.desired, &observed, self.now);
         match &decision {
             Decision::Step(step) => {
+                let is_allowed = matches!(step, Step::UpdateTemplate { .. } | Step::GrowClaim { .. })
+                    || self.desired.is_hibernating;
+                if !is_allowed
+                    && self.pods.iter().any(|(slot, pod)| pod.spec_hash.0 == OLD_RELEASE && self.runs(*slot))
+                {
+                    self.violations.push(format!("{} was planned beside an old member", step.name()));
+                }
                 self.status.intent = Some(step.intent(self.now, activity.name()));
                 if end == ReconcileEnd::ExecutesStep {
                     self.take(step);
@@ -87,8 +94,7 @@ impl ClusterModel {
     /// Records the members' states in the status.
     pub(crate) fn remember_members(&mut self) {
         let members = assess(&self.desired, &self.observe(), self.now);
-        self.status.members =
-            members.iter().filter_map(|member| member_status(member, self.supported_level)).collect();
+        self.status.members = members.iter().filter_map(member_status).collect();
     }
 
     fn close_intent(&mut self) {
@@ -258,7 +264,7 @@ impl ClusterModel {
 }
 
 /// Returns the status of a member. A member without a slot has none.
-fn member_status(member: &MemberEvidence, supported_level: Option<i64>) -> Option<MemberStatus> {
+fn member_status(member: &MemberEvidence) -> Option<MemberStatus> {
     let Slot(slot) = member.slot?;
     Some(MemberStatus {
         name: member.name.clone(),
@@ -270,6 +276,6 @@ fn member_status(member: &MemberEvidence, supported_level: Option<i64>) -> Optio
         reason: member.reason.clone(),
         node: None,
         version: None,
-        supported_level,
+        supported_level: None,
     })
 }

@@ -84,15 +84,11 @@ fn proceed(situation: &Situation<'_>, recovery: &RecoveryStatus, is_confirmed: b
     let job = situation.observed.restore.as_ref();
 
     let is_stopping = recovery.phase == RecoveryPhase::Stopping;
-    let is_withdrawn = if situation.desired.is_standby() {
-        // The operator of 0.3.0 has begun a promotion, whose primary may have been resumed since. A switch takes its place.
-        !is_rebuilt && !job.is_some_and(|job| job.state == JobState::Succeeded)
-    } else {
-        // A pod that is running or gone may have made the new cluster, and then the old members must never start again.
-        let has_failed = !is_rebuilt && job.is_some_and(|job| matches!(job.state, JobState::Failed(_)));
-        let is_wanted = is_confirmed && situation.observed.successor_found().is_none();
-        !is_wanted && (is_stopping || has_failed)
-    };
+    // A pod that is running or gone may have made the new cluster, and then the old members must never start again.
+    let has_failed = !is_rebuilt && job.is_some_and(|job| matches!(job.state, JobState::Failed(_)));
+    let is_wanted = is_confirmed && situation.observed.successor_found().is_none();
+    // Only a switch may make a cluster of a standby, whatever a stored status says.
+    let is_withdrawn = situation.desired.is_standby() || (!is_wanted && (is_stopping || has_failed));
     let is_source_lost = recovery.member.is_some() && source.is_none();
     if is_withdrawn || is_source_lost || (is_stopping && situation.leader_view.is_some()) {
         return own_step(RecoveryStep::Cancel);
@@ -163,8 +159,8 @@ fn await_job(
         ),
         JobState::Failed(why) => {
             let reason = format!(
-                "{name} failed to prepare PVC {claim}: {why}. Keep that PVC. Check the log, and that spec.image is 0.3.0 or \
-                 later; then delete {name} to retry. To start the old members again, remove spec.recovery.confirm"
+                "{name} failed to prepare PVC {claim}: {why}. Keep that PVC. Check the log, then delete {name} to \
+                 retry. To start the old members again, remove spec.recovery.confirm"
             );
             (Guard::RestoreFailed, reason)
         }

@@ -6,7 +6,7 @@ use holdfast_crds::names;
 use sha2::{Digest, Sha256};
 
 use crate::cluster::observed::{MemberResponse, ObservedPvc, Slot};
-use crate::cluster::plan::{Decision, Guard, Situation, membership};
+use crate::cluster::plan::{Decision, Guard, Situation, membership, old_members};
 
 /// The length of an ID in hex digits.
 const ID_DIGITS: usize = 10;
@@ -22,7 +22,7 @@ pub(crate) struct Survivor<'a> {
 pub(super) fn propose(situation: &Situation<'_>) -> Option<RecoveryStatus> {
     let status = &situation.observed.status;
     let cluster_id = status.cluster_id.as_ref().filter(|_| is_quorum_lost(situation))?;
-    if situation.observed.successor_found().is_some() {
+    if situation.observed.successor_found().is_some() || !old_members::slots(situation).is_empty() {
         return None;
     }
     // Its time tells outages apart, so that an old confirmation never applies to a new one.
@@ -107,7 +107,7 @@ pub(crate) fn newest_survivor<'a>(situation: &Situation<'a>, cluster_id: &str) -
         let has_data = view.cluster_id.as_deref() == Some(cluster_id)
             && view.phase != Phase::Waiting
             && view.revision > 0;
-        // The term of an earlier release rises with each election, so only its applied index says anything.
+        // A member that still serves does not report the end of its log.
         let last_log = last_log.unwrap_or(LogPosition::new(0, NodeId(0), view.applied_index));
         (has_data && !differs).then_some(Survivor { view, claim_uid: &pvc.uid, last_log })
     });
@@ -133,8 +133,7 @@ fn from_backup(recovery: &mut RecoveryStatus, backup: &FromBackup, what: &str) -
     vec![
         format!("Rebuilds the cluster from {what}"),
         "All later writes are lost".to_owned(),
-        "Static tokens are deleted; an image before 0.4.0 keeps them, also those that were revoked since"
-            .to_owned(),
+        "Static tokens are deleted".to_owned(),
     ]
 }
 

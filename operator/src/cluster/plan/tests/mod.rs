@@ -3,6 +3,7 @@
 
 mod blocked;
 mod observers;
+mod old_members;
 mod random;
 mod recovery;
 mod scenarios;

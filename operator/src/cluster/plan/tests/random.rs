@@ -8,8 +8,7 @@ use holdfast_crds::{HoldfastClusterStatus, names};
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 
-use crate::cluster::desired::SpecHash;
-use crate::cluster::plan::model::{BROKEN, ClusterModel, ReconcileEnd};
+use crate::cluster::plan::model::{BROKEN, ClusterModel, OLD_RELEASE, ReconcileEnd};
 use crate::cluster::plan::{Decision, Step};
 
 /// A fault or an edit.
@@ -36,7 +35,7 @@ enum RandomEvent {
     StalledOperatorResumes,
 }
 
-const EVENTS: [RandomEvent; 22] = [
+const EVENTS: [RandomEvent; 23] = [
     RandomEvent::PodEnds,
     RandomEvent::KubeNodeStops,
     RandomEvent::KubeNodeReturns,
@@ -46,6 +45,7 @@ const EVENTS: [RandomEvent; 22] = [
     RandomEvent::Template("a"),
     RandomEvent::Template("b"),
     RandomEvent::Template(BROKEN),
+    RandomEvent::Template(OLD_RELEASE),
     RandomEvent::Size(1),
     RandomEvent::Size(3),
     RandomEvent::Size(5),
@@ -140,9 +140,11 @@ impl RandomRun {
         model.kube_nodes = Default::default();
         model.desired.is_paused = false;
         model.desired.is_hibernating = false;
-        if model.desired.spec_hash == SpecHash(BROKEN.to_owned()) {
+        if [BROKEN, OLD_RELEASE].contains(&model.desired.spec_hash.0.as_str()) {
             model.change_template("c");
         }
+        model.run_for(1);
+        model.delete_old_pods();
         model.settle();
     }
 }

@@ -1,7 +1,7 @@
 //! Tests the exact sequence of steps after each edit or fault.
 
 use holdfast_crds::HoldfastClusterStatus;
-use holdfast_crds::cluster::{Deletion, FromBackup, MemberState, RepairMode};
+use holdfast_crds::cluster::{Deletion, FromBackup, RepairMode};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 
 use super::guards;
@@ -117,34 +117,6 @@ fn a_rolling_update_goes_from_the_last_follower_to_the_leader() {
             "DeletePod pod prod-0",
         ],
     );
-}
-
-#[test]
-fn only_a_successor_of_the_first_release_waits_for_cached_dns() {
-    for (supported_level, waits) in [(Some(1), true), (None, true), (Some(2), false)] {
-        for stays_alive in [false, true] {
-            let mut model = ClusterModel::bootstrapped(3);
-            model.run_for(20);
-            let alive_since = model.status.members[1].since.clone();
-            model.supported_level = supported_level;
-            model.change_template("b");
-            let transferred_at = (0..LONG).find_map(|_| {
-                let now = model.now;
-                if stays_alive {
-                    for member in &mut model.status.members {
-                        member.state = MemberState::Alive;
-                        member.since = alive_since.clone();
-                    }
-                }
-                model.run_for(1);
-                model.steps.iter().any(|step| step == "TransferLeader prod-1").then_some(now)
-            });
-            let restarted_at = model.pods[&1].created.max(model.status.members[1].since.0);
-            let seconds = transferred_at.unwrap().duration_since(restarted_at).as_secs();
-            assert_eq!(45 <= seconds, waits, "{supported_level:?}, {stays_alive}: {seconds} s");
-            assert_steps(&mut model, &["DeletePod pod prod-0"]);
-        }
-    }
 }
 
 #[test]

@@ -3,7 +3,6 @@
 use holdfast_crds::cluster::{PromoteMode, PromoteSpec, RecoveryPhase, RecoveryStatus};
 
 use super::guards;
-use crate::cluster::observed::{JobState, ObservedJob};
 use crate::cluster::plan::model::{ClusterModel, ReconcileEnd};
 use crate::cluster::plan::{Decision, Guard, RecoveryStep, Step};
 
@@ -125,34 +124,16 @@ fn a_resource_that_is_created_with_a_promotion_waits() {
 }
 
 #[test]
-fn a_promotion_of_the_released_operator_gives_way_to_a_switch_unless_its_job_has_succeeded() {
+fn a_standby_cancels_a_recovery_in_its_status_and_switches_instead() {
     let mut model = ClusterModel::of_standbys(1);
     promote(&mut model, PromoteMode::Planned, false);
-    let claim_uid = Some(model.pvcs[&0].uid.clone());
     let recovery = model.status.recovery.insert(RecoveryStatus::default());
     recovery.phase = RecoveryPhase::Rebuilding;
     recovery.member = Some("prod-0".to_owned());
-    recovery.claim_uid.clone_from(&claim_uid);
+    recovery.claim_uid = Some(model.pvcs[&0].uid.clone());
     model.set.as_mut().unwrap().replicas = 0;
     model.pods.clear();
-    let job = ObservedJob {
-        uid: "job".to_owned(),
-        state: JobState::Running,
-        obstacle: None,
-        claim_uid,
-        slot: None,
-        is_stranded: false,
-    };
 
-    let mut succeeded = model.clone();
-    succeeded.restore = Some(ObservedJob { state: JobState::Succeeded, ..job.clone() });
-    let decision = succeeded.reconcile(ReconcileEnd::CrashesAfterIntent);
-    assert!(
-        matches!(decision, Decision::Step(Step::Recover(RecoveryStep::RecordClaim { .. }))),
-        "{decision:?}"
-    );
-
-    model.restore = Some(job);
     assert_eq!(model.run_for(1), Decision::Step(Step::Recover(RecoveryStep::Cancel)));
     assert_active(&mut model);
 }

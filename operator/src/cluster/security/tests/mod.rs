@@ -181,15 +181,7 @@ async fn an_open_member_is_not_restarted_without_a_usable_certificate() {
 }
 
 #[tokio::test]
-async fn an_open_member_is_not_restarted_with_an_old_image_or_without_the_right_to_update_secrets() {
-    let mut simulation = Box::pin(Simulation::start(None)).await;
-    simulation.member.lock().unwrap().is_old = true;
-    let result = simulation.pass().await;
-    assert_blocked(&result, Guard::ImageTooOld, "image example/holdfast:1.2.3 does not support");
-    assert_eq!(result.status.mode, None);
-    simulation.cluster.spec.image.tag = Some("2.0.0".to_owned());
-    assert_eq!(simulation.pass().await.status.mode, Some(Permissive));
-
+async fn an_open_member_is_not_restarted_without_the_right_to_update_secrets() {
     let mut simulation = Box::pin(Simulation::start(None)).await;
     let forbidden =
         |request: &str| request.starts_with("PUT secrets").then(|| Status::failure("no", "").with_code(403));
@@ -197,18 +189,6 @@ async fn an_open_member_is_not_restarted_with_an_old_image_or_without_the_right_
     let result = simulation.pass().await;
     assert_blocked(&result, Guard::ApplyFailed, "update the keys Secret");
     assert_eq!(result.status.mode, None);
-}
-
-#[tokio::test]
-async fn a_member_that_rejects_the_mode_flag_has_an_old_image() {
-    let mut simulation = Box::pin(Simulation::start(Some(Enforced))).await;
-    let ended =
-        json!({"terminated": {"exitCode": 2, "message": "error: unexpected argument '--access' found"}});
-    simulation.server.edit(|objects| {
-        objects.get_mut("pods/prod-0").unwrap()["status"] =
-            json!({"containerStatuses": [{"name": "holdfast", "lastState": ended}]});
-    });
-    assert_blocked(&simulation.pass().await, Guard::ImageTooOld, "set spec.image");
 }
 
 #[tokio::test]

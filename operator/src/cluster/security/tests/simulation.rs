@@ -36,8 +36,6 @@ pub(super) struct Member {
     mode: Option<SecurityMode>,
     set: Option<CertificateSet>,
     tokens: String,
-    /// It runs a release without cluster levels.
-    pub(super) is_old: bool,
     /// A client has spoken plain HTTP to it in a secure mode.
     pub(super) has_seen_plain: bool,
 }
@@ -88,16 +86,9 @@ impl Simulation {
     pub(super) async fn pass(&mut self) -> PassResult {
         let context = context(&self.server);
         self.desired = validate(&self.cluster, &image()).unwrap();
-        let (mut observation, levels) =
-            Box::pin(observe::all_with_levels(&context.kube, &self.cluster)).await.unwrap();
-        let pass = security::reconcile(
-            &context,
-            &self.cluster,
-            &mut self.desired,
-            &mut observation,
-            &levels,
-            self.now,
-        );
+        let mut observation = Box::pin(observe::all(&context.kube, &self.cluster)).await.unwrap();
+        let pass =
+            security::reconcile(&context, &self.cluster, &mut self.desired, &mut observation, self.now);
         let outcome = Box::pin(pass).await;
         let status = observation.observed.status;
         let mut slots = observation.observed.slots.into_values();
@@ -187,8 +178,6 @@ async fn respond(stream: impl AsyncRead + AsyncWrite + Unpin, member: &Member) -
         let mode = if is_enforced { AccessMode::Enforced } else { AccessMode::Permissive };
         let access = member.mode.and(member.set.as_ref()).map(|set| AccessStatus { mode, ..report(set) });
         (200, "json", json!(ClusterStatus { cluster: view(0, 1), access }))
-    } else if member.is_old {
-        problem(ErrorCode::RouteNotFound)
     } else {
         problem(ErrorCode::Forbidden)
     };
