@@ -2,6 +2,7 @@
 
 mod rules;
 mod schema;
+mod stored;
 
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
 use serde_json::Value;
