@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   smoke      run by CI: the README's enforced cluster, scaling to five voters, and deletion of the leader's pod
-//!   upgrade    operator and members go from the last release to this build, back, and forward again
+//!   upgrade    operator and members go from the last release to this build, back, and forward again; recorded PVCs come up
 //!   security   tenants and grants; an open cluster becomes enforced and changes its CA under load; a short outage
 //!   tour       a cluster-wide operator and an open cluster: rejections, changes and node failures under load, Helm
 //!   lifecycle  a namespaced operator: config and backup resources, and a crash after each kind of step
@@ -64,6 +64,7 @@ mod table;
 mod tenants;
 mod tour;
 mod upgrade;
+mod volumes;
 
 use anyhow::{Context, Result, ensure};
 use holdfast_tests::harness::soak;

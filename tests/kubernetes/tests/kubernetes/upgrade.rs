@@ -14,19 +14,19 @@ use crate::clients::LoadPod;
 use crate::cluster::{KubeCluster, fencing_token, ids};
 use crate::helm_changes::undisturbed;
 use crate::helm_release::{HelmRelease, REPOSITORY, TAG, chart, values};
+use crate::kube::Kube;
 use crate::pods;
 use crate::retry::{TIMEOUT, eventually};
 use crate::suite::Suite;
 use crate::tour::{CLUSTER, RELEASE, SYSTEM};
+use crate::volumes;
 
 const RELEASE_ENV: &str = "HOLDFAST_RELEASE_DIR";
 /// The image tags.
 const OLD: &str = "released";
 const NEW: &str = TAG;
-/// The level of a new cluster of the last release.
-const OLD_LEVEL: u64 = 1;
-/// The highest level of that release, to which the members of this build raise the cluster.
-const RELEASED_LEVEL: u64 = 5;
+/// The highest level of the last release. Members of this build run at no lower one.
+const RELEASED_LEVEL: u64 = 6;
 
 /// The part of an installation that changes its version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,12 +48,17 @@ const CHANGES: [(Component, &str); 8] = [
 ];
 
 pub(crate) async fn run_steps(suite: &Suite) -> Result<()> {
-    suite
-        .step(
-            "operator and members upgrade from the last release, downgrade, and upgrade again",
-            upgrade(suite),
-        )
-        .await
+    let release =
+        HelmRelease::install(&suite.kube.within(SYSTEM), RELEASE, &chart_of(OLD)?, &values(OLD)).await?;
+    let title = "operator and members upgrade from the last release, downgrade, and upgrade again";
+    suite.step(title, upgrade(suite, &release)).await?;
+    release.upgrade(&chart(), &values(NEW)).await?;
+    suite.step("spec.level finalizes an upgrade", finalize(&suite.kube)).await?;
+    for recorded in volumes::RELEASES {
+        let title = format!("the PVCs of release {recorded} come up");
+        suite.step(&title, volumes::come_up(&suite.kube, &release, recorded)).await?;
+    }
+    Ok(())
 }
 
 /// Removes the operator and the cluster, even after a failure. The CRDs stay, and the tour's release of the same name adopts them.
@@ -71,9 +76,7 @@ fn chart_of(tag: &str) -> Result<PathBuf> {
     Ok(PathBuf::from(release).join("helm/holdfast"))
 }
 
-async fn upgrade(suite: &Suite) -> Result<()> {
-    let release =
-        HelmRelease::install(&suite.kube.within(SYSTEM), RELEASE, &chart_of(OLD)?, &values(OLD)).await?;
+async fn upgrade(suite: &Suite, release: &HelmRelease) -> Result<()> {
     let spec = json!({ "replicas": 3, "storage": { "size": "1Gi" } });
     let cluster = KubeCluster::create(&suite.kube, CLUSTER, &spec).await?;
     let members = ids(&cluster.settled().await?);
@@ -89,7 +92,6 @@ async fn upgrade(suite: &Suite) -> Result<()> {
         .await?;
     let mut operator_tag = OLD;
     let mut members_tag = OLD;
-    let mut level = OLD_LEVEL;
     for (grace_seconds, (component, tag)) in (601..).zip(CHANGES) {
         let title = format!("{component:?} to image {tag}");
         let changed = async {
@@ -102,9 +104,6 @@ async fn upgrade(suite: &Suite) -> Result<()> {
                 }
                 Component::Members => {
                     members_tag = tag;
-                    if tag == NEW {
-                        level = RELEASED_LEVEL;
-                    }
                     let pods = cluster.pods().await?;
                     cluster.edit(&json!({ "image": { "tag": tag } })).await?;
                     replacements(&cluster, &pods).await?;
@@ -117,17 +116,28 @@ async fn upgrade(suite: &Suite) -> Result<()> {
             for holder in &holders {
                 holder.still_holds(&cluster).await?;
             }
-            if operator_tag == NEW { status_shows_versions(&cluster, level).await } else { Ok(()) }
+            if operator_tag == NEW { status_shows_versions(&cluster, RELEASED_LEVEL).await } else { Ok(()) }
         };
         suite.stage(&title, changed).await?;
     }
-    suite.stage("spec.level finalizes the upgrade", finalize(&cluster)).await?;
     suite.report(&clients.finish().await?.to_string());
     cluster.delete().await
 }
 
-/// Raises the level once a condition says that it is due, which must restart no member.
-async fn finalize(cluster: &KubeCluster) -> Result<()> {
+/// Raises the level of the last release's members once a condition says that it is due, which must restart none of them.
+async fn finalize(kube: &Kube) -> Result<()> {
+    let limit = json!({ "name": "HOLDFAST_MAX_CLUSTER_LEVEL", "value": (RELEASED_LEVEL - 1).to_string() });
+    let spec = json!({
+        "replicas": 3,
+        "storage": { "size": "1Gi" },
+        "image": { "tag": OLD },
+        // A level that the cluster has passed is harmless.
+        "level": 1,
+        "podTemplate": { "spec": { "containers": [{ "name": names::CONTAINER, "env": [limit] }] } },
+    });
+    let cluster = &KubeCluster::create(kube, "limited", &spec).await?;
+    cluster.settled().await?;
+    status_shows_versions(cluster, RELEASED_LEVEL - 1).await?;
     let wait_due = async |expected: bool| {
         eventually("the condition LevelAvailable", TIMEOUT, async || {
             let status = cluster.read().await?.status.context("a status")?;
@@ -139,11 +149,11 @@ async fn finalize(cluster: &KubeCluster) -> Result<()> {
     };
     wait_due(true).await?;
     let runs = cluster.runs().await?;
-    cluster.edit(&json!({ "level": RELEASED_LEVEL + 1 })).await?;
-    status_shows_versions(cluster, RELEASED_LEVEL + 1).await?;
+    cluster.edit(&json!({ "level": RELEASED_LEVEL })).await?;
+    status_shows_versions(cluster, RELEASED_LEVEL).await?;
     wait_due(false).await?;
     ensure!(cluster.runs().await? == runs, "a member has restarted");
-    Ok(())
+    cluster.delete().await
 }
 
 /// Checks that there are pods, and that all have the image with this tag and never restarted. Ignores terminating pods.
@@ -172,7 +182,10 @@ async fn status_shows_versions(cluster: &KubeCluster, level: u64) -> Result<()> 
             let shown = &status["members"][slot];
             let version = cluster.view_of(&name).await?.version.context("a member reports its version")?;
             ensure!(shown["name"] == name && shown["version"] == version, "{name} runs {version}: {status}");
-            ensure!(Some(OLD_LEVEL) <= shown["supportedLevel"].as_u64(), "{name} shows no level: {status}");
+            ensure!(
+                Some(RELEASED_LEVEL) <= shown["supportedLevel"].as_u64(),
+                "{name} shows no level: {status}"
+            );
         }
         Ok(())
     })
