@@ -9,11 +9,6 @@ pub const CLUSTER_ID: &str = "Cluster-Id";
 pub const SERVED_BY: &str = "Served-By";
 /// The `host:port` of the leader, in the response to a forwarded request with `Prefer: leader-address`.
 pub const LEADER_ADDRESS: &str = "Leader-Address";
-/// Internal request header: the request has already been forwarded once and must not be forwarded again.
-pub const FORWARDED: &str = "Holdfast-Forwarded";
-/// Internal request header: the id of the node that a forwarded request is for. Any other node, such as one
-/// that has since been given the same address, rejects the request.
-pub const FORWARDED_TO: &str = "Holdfast-Forwarded-To";
 /// Request header: apply the write only if a lock is held with the given fencing token. See
 /// [`WriteGuard`](crate::config::WriteGuard).
 pub const GUARD: &str = "Holdfast-Guard";

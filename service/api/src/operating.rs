@@ -90,7 +90,7 @@ pub struct StandbyView {
     /// Time since then. Without that time, it counts from the start of a new standby, and from 1970 if the standby
     /// started with data of an unknown age.
     pub lag_ms: u64,
-    /// Why it does not follow: `unreachable`, `denied`, `primary-too-old`, `no-quorum`, `other-cluster`, `diverged`,
+    /// Why it does not follow: `unreachable`, `denied`, `no-quorum`, `other-cluster`, `diverged`,
     /// `level-unsupported`, `encryption-key-missing`, `invalid-response`, `disk-full`, `state-differs`, `replaced`, `port-in-use` or
     /// `loading`.
     /// Absent while it follows. Later versions may add causes.

@@ -77,25 +77,6 @@ pub struct SuccessionView {
     /// The namespace of the node's ZooKeeper API, if it has that.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub zookeeper_namespace: Option<String>,
-    /// In a standby's response to a handover with `force`: what the copy needs to retire the primary.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub primary: Option<ContactView>,
-}
-
-/// The settings with which a successor calls the cluster that it has replaced.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
-#[non_exhaustive]
-pub struct ContactView {
-    /// The CAs of its certificates, in PEM.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub ca: Option<String>,
-    /// The name in its certificates.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub tls_name: Option<String>,
-    /// The secret that retires it. Only an administrator gets that.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub secret: Option<String>,
 }
 
 /// A successor's notice to all addresses at which a cluster that it has replaced may run.
@@ -139,7 +120,7 @@ pub struct ReplacedView {
     pub successor_api: Option<String>,
 }
 
-/// A request to name the successor of a cluster. Standbys and `holdfast standby promote` send it.
+/// A request to name the successor of a cluster. Standbys send it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
@@ -155,31 +136,16 @@ pub struct HandoverRequest {
     /// The revision that the cluster must have.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub revision: Option<u64>,
-    /// Only check the rights, the cluster level and the quorum, or with `force`, only run its checks.
+    /// Only check the rights and the quorum.
     #[serde(default)]
     pub dry_run: bool,
-    /// The successor is a copy that a standby has made without its primary. That standby runs the checks of a forced switch, and
-    /// remembers the copy.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub force: bool,
-    /// With `force`, checks whose failure does not stop it.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub ignore: Vec<SwitchCheck>,
 }
 
 impl HandoverRequest {
     /// Creates the request for a cluster that is retired.
     #[must_use]
     pub const fn new(cluster_id: String, successor: SuccessorView) -> Self {
-        Self {
-            cluster_id,
-            successor,
-            retire: false,
-            revision: None,
-            dry_run: false,
-            force: false,
-            ignore: Vec::new(),
-        }
+        Self { cluster_id, successor, retire: false, revision: None, dry_run: false }
     }
 }
 

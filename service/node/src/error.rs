@@ -67,8 +67,8 @@ pub enum ServiceError {
     Cluster(ClusterRefusal, String),
     /// The leader runs a release that lacks this forwarded operation.
     Unsupported,
-    /// The caller's [`Relay`](crate::service::Relay) has the response.
-    Relayed,
+    /// No node sends it. It keeps the positions of the later variants on the wire.
+    Reserved,
     /// The request has no valid credential.
     Unauthenticated(String),
     /// A value does not fit a schema.
@@ -85,7 +85,7 @@ pub enum ServiceError {
     Standby,
 }
 
-/// Nodes of earlier releases know a full disk and a standby only as [`ServiceError::NoLeader`] with a fixed text.
+/// On the wire, a full disk and a standby are [`ServiceError::NoLeader`] with a fixed text.
 impl Serialize for ServiceError {
     #[expect(clippy::wildcard_enum_match_arm, reason = "every other variant is sent as it is")]
     fn serialize<S: Serializer>(&self, serializer: S) -> std::result::Result<S::Ok, S::Error> {
@@ -150,9 +150,8 @@ impl ServiceError {
                                use its primary";
 
     /// Returns the error that another node has sent as a lack of a leader.
-    pub fn received_no_leader(detail: String) -> Self {
-        // An earlier release may name a slow disk first.
-        if detail.ends_with(Self::DISK_FULL) {
+    fn received_no_leader(detail: String) -> Self {
+        if detail == Self::DISK_FULL {
             Self::DiskFull
         } else if detail == Self::STANDBY {
             Self::Standby

@@ -535,7 +535,7 @@ fn start_member_tasks(service: &Arc<Service>, loops: &mut JoinSet<()>) {
     loops.spawn(Arc::clone(service).convert_history());
     loops.spawn(Arc::clone(service).drive_rollouts());
     loops.spawn(initialize_store(handle.clone(), Arc::clone(service)));
-    loops.spawn(handle.clone().raise_level_after_upgrade(service.config.level_max));
+    loops.spawn(handle.clone().rise_to_floor());
     loops.spawn(Arc::clone(service).fetch_keys());
     loops.spawn(Arc::clone(service).compare_settings());
     loops.spawn(Arc::clone(service).advertise_etcd());

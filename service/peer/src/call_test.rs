@@ -309,7 +309,7 @@ async fn a_dialer_of_the_wrong_node_or_cluster_learns_the_actual_one() {
     assert_eq!(rejection_of(wrong_node), HandshakeRejection::WrongNode { actual: id(2) });
     pool.close().await;
 
-    let identity = PeerIdentity { node: id(1), software: "0.1.0".to_owned(), keys: None, tls: None };
+    let identity = PeerIdentity { node: id(1), software: crate::SOFTWARE.to_owned(), keys: None, tls: None };
     let pool = PeerPool::new(identity, Arc::<PeerMetrics>::default());
     let outsider = pool.peer(id(2), &node.address.to_string());
     let no_cluster = echo(&outsider, CallChannel::Append).await;

@@ -33,9 +33,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use crate::frame::{Frame, FrameError, FrameType, FramedStream, PROTOCOL_VERSION};
 use crate::limits::{CLUSTER_ID_BYTES_MAX, HANDSHAKE_TIMEOUT, SOFTWARE_BYTES_MAX};
 use crate::proof::{HandshakeRole, NONCE_BYTES, Nonce, Proof, Transcript};
-
-/// The software version that a node reports in handshakes, in both directions.
-pub const SOFTWARE: &str = concat!("holdfast/", env!("CARGO_PKG_VERSION"));
+use crate::version::{self, SOFTWARE};
 
 /// The first bytes of a Hello: "Holdfast peer".
 const MAGIC: [u8; 4] = *b"HFPR";
@@ -107,7 +105,7 @@ pub struct Hello {
     pub channel: Channel,
     /// The dialer's cluster; empty while it has none.
     pub cluster_id: String,
-    /// The dialer's software version, for logs.
+    /// The dialer's software version.
     pub software: String,
 }
 
@@ -149,16 +147,20 @@ impl ReceivedHello {
         }
         let oldest = payload.try_get_u8().map_err(|_| BROKEN)?;
         let newest = payload.try_get_u8().map_err(|_| BROKEN)?;
+        let unsupported =
+            HandshakeRejection::UnsupportedVersion { min: *VERSIONS.start(), max: *VERSIONS.end() };
         if newest < *VERSIONS.start() || *VERSIONS.end() < oldest {
-            let rejection =
-                HandshakeRejection::UnsupportedVersion { min: *VERSIONS.start(), max: *VERSIONS.end() };
-            return Ok(Err(rejection));
+            return Ok(Err(unsupported));
         }
         let from = node_id(&mut payload).ok_or(BROKEN)?;
         let to = node_id(&mut payload).ok_or(BROKEN)?;
         let channel = payload.try_get_u8().ok().and_then(Channel::from_code).ok_or(BROKEN)?;
         let cluster_id = text(&mut payload, CLUSTER_ID_BYTES_MAX).ok_or(BROKEN)?;
         let software = text(&mut payload, SOFTWARE_BYTES_MAX).ok_or(BROKEN)?;
+        if version::check_peer(&software).is_err() {
+            // Such a dialer knows no closer reason. This node logs the remedy when it dials that member.
+            return Ok(Err(unsupported));
+        }
         let nonce = match payload.try_get_u8() {
             Err(_) | Ok(0) => None,
             Ok(NONCE_BYTES) => Some(*payload.first_chunk().ok_or(BROKEN)?),

@@ -32,6 +32,7 @@ mod server;
 mod service;
 mod stream;
 mod transfer;
+mod version;
 
 #[cfg(test)]
 mod address_book_test;
@@ -53,7 +54,7 @@ mod wire_test;
 #[cfg(test)]
 pub(crate) use frame::FrameError;
 pub use frame::PROTOCOL_VERSION;
-pub use handshake::{CallChannel, Channel, HandshakeRejection, Hello, RejectionReason, SOFTWARE};
+pub use handshake::{CallChannel, Channel, HandshakeRejection, Hello, RejectionReason};
 pub use limits::arrival_time;
 #[cfg(test)]
 pub(crate) use limits::{CALL_BYTES_MAX, CALLS_IN_FLIGHT_MAX};
@@ -68,3 +69,4 @@ pub use rpc_channel::{CallError, NoResponse, NotSent};
 pub use server::serve;
 pub use service::PeerService;
 pub use transfer::{FileSpec, SourceFile, TransferError};
+pub use version::{PeerTooOld, SOFTWARE};

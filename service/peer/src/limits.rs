@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 /// Maximum size of a frame after its length field: the largest log entry, and the 2 MiB of entries
-/// that may precede it in a batch. Builds without cluster level 5 accept 8 MiB, which the entries
-/// of their levels never exceed.
+/// that may precede it in a batch.
 pub(super) const FRAME_BYTES_MAX: usize = 20 << 20;
 
 /// The largest payload of a call: a frame without its header and its kind byte.
@@ -20,8 +19,7 @@ pub(super) const CLUSTER_ID_BYTES_MAX: usize = 256;
 pub(super) const SOFTWARE_BYTES_MAX: usize = 128;
 
 /// Maximum number of calls in flight per peer and channel. It has space for the windows of
-/// appends and of forwarded requests. The acceptor runs at most this many at a time too; builds
-/// without cluster level 6 run 64, and leave further ones unread meanwhile.
+/// appends and of forwarded requests. The acceptor runs at most this many at a time too.
 pub(crate) const CALLS_IN_FLIGHT_MAX: usize = 256;
 
 /// Maximum total payload of those calls. It bounds the memory held for a peer that stopped reading.

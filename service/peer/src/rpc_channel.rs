@@ -5,6 +5,7 @@
 //! connection breaks. It never sends a call twice. Retrying is left to the caller, which alone
 //! knows whether a call is idempotent.
 
+use std::mem::{Discriminant, discriminant};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 use std::time::Duration;
@@ -189,7 +190,7 @@ impl RpcChannel {
         let rpc = Self { requests, calls, bytes, reset: Arc::clone(&reset) };
         (
             rpc,
-            RpcChannelTask { channel, dialer, queue, backoff: Backoff::default(), reset, unreachable: false },
+            RpcChannelTask { channel, dialer, queue, backoff: Backoff::default(), reset, unreachable: None },
         )
     }
 
@@ -236,8 +237,8 @@ pub(super) struct RpcChannelTask {
     queue: mpsc::UnboundedReceiver<QueuedRequest>,
     backoff: Backoff,
     reset: Arc<AtomicBool>,
-    /// The last dial failed and a warning was logged.
-    unreachable: bool,
+    /// The kind of error with which the last dial failed. A warning was logged for it.
+    unreachable: Option<Discriminant<DialError>>,
 }
 
 impl RpcChannelTask {
@@ -278,7 +279,7 @@ impl RpcChannelTask {
                 return;
             }
         };
-        self.unreachable = false;
+        self.unreachable = None;
         tracing::info!(peer = %self.dialer.peer(), channel = channel.name(), "connected to peer");
         let options =
             ConnectionOptions { silence_max: silence_max(self.channel), rtt: self.rtt_metrics(), stop };
@@ -308,17 +309,16 @@ impl RpcChannelTask {
         }
     }
 
-    /// Warns once per outage, so that a peer that is down for a day does not flood the log.
+    /// Warns once per outage and kind of error, so that a peer that is down for a day does not flood the log.
     fn log_unreachable(&mut self, error: &DialError) {
         let peer = self.dialer.peer();
         let address = self.dialer.address();
         let channel = Channel::from(self.channel).name();
-        if self.unreachable {
+        if self.unreachable.replace(discriminant(error)) == Some(discriminant(error)) {
             tracing::debug!(%peer, address, channel, %error, "peer is still unreachable");
         } else {
             tracing::warn!(%peer, address, channel, %error, "peer is unreachable");
         }
-        self.unreachable = true;
     }
 }
 

@@ -5,8 +5,9 @@ use rand::{RngExt, SeedableRng};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
+use crate::SOFTWARE;
 use crate::frame::{FrameType, HEADER_BYTES, header};
-use crate::handshake::{SOFTWARE, VERSIONS, encode_ack};
+use crate::handshake::{VERSIONS, encode_ack};
 use crate::limits::{CONNECTIONS_PER_REMOTE_MAX, HANDSHAKE_TIMEOUT};
 use crate::test_support::{ECHO, NEVER, TIMEOUT, TestNode, connect_raw, hello, id, pool, receive, send};
 use crate::{CallChannel, Channel, HandshakeRejection, RejectionReason};
@@ -105,6 +106,39 @@ async fn a_hello_of_a_later_protocol_is_rejected_with_the_supported_versions() {
     assert_eq!(answer, framed(FrameType::HelloRefused, &rejection.encode()));
     assert_eq!(node.metrics.rejections_sent(RejectionReason::UnsupportedVersion), 1);
     node.stop().await;
+}
+
+#[tokio::test]
+async fn a_dialer_of_a_release_below_the_floor_is_rejected() {
+    let node = TestNode::start(id(2)).await;
+    let mut old = hello(id(1), id(2), Channel::Append);
+    old.software = "holdfast/0.3.0".to_owned();
+    let answer = response_to(&node, &framed(FrameType::Hello, &old.encode(&(1..=1)))).await;
+    let rejection = HandshakeRejection::UnsupportedVersion { min: 1, max: 1 };
+    assert_eq!(answer, framed(FrameType::HelloRefused, &rejection.encode()));
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn an_acceptor_of_a_release_below_the_floor_gets_no_call_and_the_error_has_the_steps() {
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let (pool, _) = crate::test_support::pool(id(1));
+    let peer = pool.peer(id(2), &listener.local_addr().unwrap().to_string());
+    let old = async {
+        let (socket, _) = listener.accept().await.unwrap();
+        let mut link = crate::frame::FramedStream::new(socket, HANDSHAKE_TIMEOUT);
+        link.reader.next().await.unwrap();
+        crate::test_support::send(
+            &mut link,
+            FrameType::HelloAck,
+            &crate::handshake::encode_ack("holdfast/0.3.0"),
+        )
+        .await;
+        assert!(link.reader.next().await.is_err(), "it has received a call");
+    };
+    let call = peer.call(crate::CallChannel::Append, 1, bytes::Bytes::new(), HANDSHAKE_TIMEOUT);
+    let error = tokio::join!(call, old).0.unwrap_err().to_string();
+    assert!(error.contains("runs version 0.3") && error.contains("stop all members"), "{error}");
 }
 
 #[tokio::test]

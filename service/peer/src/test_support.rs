@@ -269,14 +269,14 @@ pub(super) fn secure_pool(
 ) -> (PeerPool, Arc<PeerMetrics>) {
     let metrics = Arc::<PeerMetrics>::default();
     let keys = keys.map(crate::PeerKeys::required);
-    let identity = PeerIdentity { node, software: "0.1.0".to_owned(), keys, tls };
+    let identity = PeerIdentity { node, software: crate::SOFTWARE.to_owned(), keys, tls };
     let pool = PeerPool::new(identity, Arc::clone(&metrics));
     pool.join_cluster(CLUSTER).unwrap();
     (pool, metrics)
 }
 
 pub(super) fn hello(from: NodeId, to: NodeId, channel: Channel) -> Hello {
-    Hello { from, to, channel, cluster_id: CLUSTER.to_owned(), software: "0.1.0".to_owned() }
+    Hello { from, to, channel, cluster_id: CLUSTER.to_owned(), software: crate::SOFTWARE.to_owned() }
 }
 
 /// Connects and performs the handshake, so that a test can send arbitrary frames.

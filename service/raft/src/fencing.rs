@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use holdfast_core::NodeId;
-use holdfast_core::domain::{KnownStandby, Level, RetireRight};
+use holdfast_core::domain::{KnownStandby, RetireRight};
 use holdfast_core::limits::STANDBYS_MAX;
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -63,9 +63,9 @@ impl Handle {
             || times.window_end.is_some_and(|end| now < end)
     }
 
-    /// A cluster at the level before [`Level::SUCCESSION`] can be retired, but it cannot record its standbys.
+    /// A store from below the floor has no record of its standbys.
     fn may_have_standbys(&self) -> bool {
-        self.cluster_level() == Level::HOLDS || self.has_standbys()
+        self.is_below_floor() || self.has_standbys()
     }
 
     /// Returns whether the cluster has a record of a standby, which may have been promoted.
@@ -98,7 +98,7 @@ impl Handle {
             // Too many standbys would displace each other at every poll.
             None => !standbys.get(STANDBYS_MAX - 1).is_some_and(is_current),
         };
-        is_due && self.cluster_level() >= Level::SUCCESSION && !self.is_retired()
+        is_due && !self.is_retired()
     }
 
     fn is_recent(&self, standby: &KnownStandby, age_ms_max: u64) -> bool {

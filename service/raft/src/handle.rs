@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 
 use holdfast_core::access::Policy;
 use holdfast_core::domain::{
-    Applied, Command, EtcdCommand, Fault, HistoryCommand, Level, LockCommand, Proposal, ReplayKey,
-    TreeAction, TreeCommand, View,
+    Applied, Command, EtcdCommand, Fault, HistoryCommand, LockCommand, Proposal, ReplayKey, TreeAction,
+    TreeCommand, View,
 };
 use holdfast_core::{LeaderId, LogTime, limits};
 use holdfast_peer::PeerPool;
@@ -468,17 +468,10 @@ impl Handle {
         if self.awaits_first_key() {
             return Err(ProposeError::NotLeading);
         }
-        if !command.works_when_retired() {
-            if self.is_retired() {
-                return Err(ProposeError::Retired);
-            }
-            if self.may_be_replaced() {
-                return Err(ProposeError::NotLeading);
-            }
-        }
+        self.check_may_propose(&command)?;
         self.check_space_for(&command)?;
         let level = level_of(&command);
-        self.require_level(level).await?;
+        self.require_level(&command).await?;
         let priority = priority_of(&command);
         let permit = self.inner.in_flight.try_acquire().or_else(|full| match priority {
             ProposalPriority::High => self.inner.reserve.try_acquire(),
@@ -491,7 +484,7 @@ impl Handle {
             proposal.command.inner(),
             Command::WriteBatch(_) | Command::Tree(_) | Command::Etcd(EtcdCommand::Txn { .. })
         );
-        let bytes_max = if level >= Level::HOLDS && matches!(proposal.command.inner(), Command::Tree(_)) {
+        let bytes_max = if matches!(proposal.command.inner(), Command::Tree(_)) {
             limits::TREE_ENTRY_BYTES_MAX
         } else if is_batch {
             limits::BATCH_ENTRY_BYTES_MAX

@@ -56,8 +56,8 @@ pub use replication::peers::RaftPeers;
 pub use snapshots::export::Export;
 pub use snapshots::rebuild::RebuildError;
 pub use snapshots::restore::{
-    EtcdImport, OldLeases, apply_to_restored, begin_lineage, bootstrap_restored, history_if_retired,
-    old_leases, revision_of, stored_policy, stored_succession,
+    EtcdImport, OldLeases, apply_to_restored, begin_lineage, bootstrap_restored, old_leases, revision_of,
+    stored_policy, stored_succession,
 };
 pub use standby::{BaseState, Followed, LogBatch, Origin, Position};
 pub use start::{StartError, StartedRaft, start};

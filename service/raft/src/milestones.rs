@@ -49,7 +49,7 @@ impl fmt::Display for Milestone {
     }
 }
 
-/// Entries of a state's history, the oldest first. There can be gaps, because earlier releases add none.
+/// Entries of a state's history, the oldest first. There can be gaps, because none was stored below level 6.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Milestones(pub(crate) Vec<Milestone>);
 

@@ -33,6 +33,17 @@ impl Handle {
         if self.may_be_replaced() { Err(ReadError::NotLeading) } else { Ok(()) }
     }
 
+    /// Checks that a command is possible in a cluster that is retired, or that may be about to learn of its successor.
+    pub(crate) fn check_may_propose(&self, command: &Command) -> Result<(), ProposeError> {
+        if self.is_retired() {
+            return if command.works_when_retired() { Ok(()) } else { Err(ProposeError::Retired) };
+        }
+        // Any entry raises an older cluster to the floor, where it would no longer wait for a standby that it has not recorded.
+        let may_precede_notice =
+            if self.is_below_floor() { command.retires() } else { command.works_when_retired() };
+        if may_precede_notice || !self.may_be_replaced() { Ok(()) } else { Err(ProposeError::NotLeading) }
+    }
+
     /// Checks that this leader may promise a session more time.
     pub(crate) fn check_may_renew(&self) -> Result<(), ReadError> {
         // This is read first: the count falls only after the state has changed.
@@ -49,8 +60,6 @@ impl Handle {
         if !command.retires() {
             return self.propose(command, None).await;
         }
-        // A refusal can take a while, and no lease should pay for that.
-        self.require_level(command.level()).await?;
         let (send, outcome) = tokio::sync::oneshot::channel();
         let handle = self.clone();
         tokio::spawn(async move {

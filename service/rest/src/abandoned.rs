@@ -15,8 +15,7 @@ use holdfast_node::service::Caller;
 
 use crate::App;
 use crate::error::{self, ApiError};
-use crate::relay::HttpRelay;
-use crate::request::{Context, with_relay};
+use crate::request::Context;
 
 /// How long a node tries to release an abandoned claim. The leader also ends a queued one by itself.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(20);
@@ -31,7 +30,6 @@ struct PendingRelease {
     app: Arc<App>,
     /// Holds the request's permit, which bounds the number of pending releases.
     caller: Caller,
-    relay: Arc<HttpRelay>,
     claim: ClaimRef,
     path: String,
 }
@@ -39,10 +37,8 @@ struct PendingRelease {
 impl ReleaseOnDrop {
     /// Guards the claim at `path`, which the request of `context` is about to create.
     pub(super) fn new(app: &Arc<App>, context: &Context, claim: ClaimRef, path: &str) -> Self {
-        let relay = Arc::new(context.relay.delete(path));
         let caller = Caller::new(context.caller.authenticated().clone(), Arc::clone(context.caller.permit()));
-        let caller = with_relay(caller, &relay, false);
-        Self(Some(PendingRelease { app: Arc::clone(app), caller, relay, claim, path: path.to_owned() }))
+        Self(Some(PendingRelease { app: Arc::clone(app), caller, claim, path: path.to_owned() }))
     }
 
     /// Passes on the result of the request. The claim is released if the outcome is unknown.
@@ -80,12 +76,11 @@ impl Drop for ReleaseOnDrop {
 
 impl PendingRelease {
     async fn run(self) {
-        let Self { app, caller, relay, claim, .. } = self;
+        let Self { app, caller, claim, .. } = self;
         caller.permit().begin_wait();
         let released = async {
             while let Err(error) = app.service.release(&caller, claim.clone()).await {
-                let relayed = relay.take_response().map(|response| response.status().as_u16());
-                let status = relayed.unwrap_or_else(|| ApiError::from(error).0.status());
+                let status = ApiError::from(error).0.status();
                 // After such a status, a retry would change nothing.
                 if status < 500 && status != 429 {
                     return;

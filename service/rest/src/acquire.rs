@@ -10,7 +10,6 @@ use holdfast_core::domain::{ClaimRef, Holder, LockRef};
 use holdfast_core::{ClaimId, FencingToken, LockName, SessionId};
 use holdfast_node::service::{Acquired, Acquisition, Positions, Revised, Tokens};
 use http::StatusCode;
-use serde::Serialize;
 
 use crate::error::{self, ApiError};
 use crate::new_session::NewSession;
@@ -27,16 +26,14 @@ pub(super) enum AcquireKind {
     Once,
 }
 
-/// Acquires the locks of a request whose body was parsed into `sent`.
+/// Acquires the locks of a request.
 pub(super) async fn acquire(
     app: &App,
     context: &Context,
     acquisition: Acquisition,
     kind: AcquireKind,
     new_session: Option<NewSession>,
-    sent: &(impl Serialize + Sync),
 ) -> Result<Response, ApiError> {
-    context.relay.shrink_body(sent);
     let claim = acquisition.claim().claim;
     let label = acquisition.label().to_owned();
     let locks = acquisition.locks();

@@ -61,13 +61,6 @@ pub(crate) async fn identify(
     route: &str,
 ) -> Result<Identified, ApiError> {
     let mode = service.tls().map(Tls::mode).unwrap_or_default();
-    // Nodes relay only in plain HTTP, so `permissive` still serves the followers of the first release. The headers
-    // give no right in any mode.
-    if connection.is_tls()
-        && let Some(name) = headers.keys().find(|name| name.as_str().starts_with("holdfast-forwarded"))
-    {
-        return Err(invalid_header(name.as_str(), "is reserved for requests between nodes"));
-    }
     if is_public(route) {
         // All callers of these routes together get the share of one account.
         let account = mode.is_enforced().then(Account::anonymous);
@@ -91,10 +84,6 @@ pub(crate) async fn identify(
     }
     if caller.requester.actor != Actor::Anonymous {
         connection.mark_identified();
-    }
-    // The relay to a leader of the first release is plain HTTP, and that leader knows only the admin token.
-    if caller.requester.actor != Actor::AdminToken {
-        headers.remove(AUTHORIZATION);
     }
     Ok(Identified { account: service.account(&caller.requester), caller })
 }

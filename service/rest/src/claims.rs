@@ -35,7 +35,7 @@ pub(crate) struct ClaimQuery {
 }
 
 /// A [`ClaimRequest`](holdfast_api::claims::ClaimRequest) and the later fields, for which that public type has no room.
-#[derive(Clone, serde::Serialize, serde::Deserialize)]
+#[derive(serde::Deserialize)]
 #[serde(deny_unknown_fields, expecting = "struct ClaimRequest")]
 struct ClaimBody {
     session: Option<String>,
@@ -48,18 +48,14 @@ struct ClaimBody {
     #[serde(default)]
     keep_waiting: bool,
     label: Option<String>,
-    /// A request that is relayed to the first release must have neither this field nor the later ones.
-    #[serde(skip_serializing)]
     min_hold_ms: Option<u64>,
-    #[serde(skip_serializing)]
     holding: Option<Vec<String>>,
-    #[serde(skip_serializing)]
     new_session: Option<SessionRequest>,
 }
 
 impl ClaimBody {
-    fn take_new_session(&mut self, app: &App) -> Result<Option<NewSession>, ApiError> {
-        NewSession::parse(app, self.session.as_deref(), self.new_session.take())
+    fn take_new_session(&mut self) -> Result<Option<NewSession>, ApiError> {
+        NewSession::parse(self.session.as_deref(), self.new_session.take())
     }
 }
 
@@ -97,9 +93,9 @@ async fn put_claim(
         ));
     }
     let (mut sent, _) = request::json::<ClaimBody>(&context, body).await?;
-    let session = sent.take_new_session(&app)?;
+    let session = sent.take_new_session()?;
     let request = released.map_or(AcquireKind::Repeatable, AcquireKind::After);
-    acquire::acquire(&app, &context, acquisition(&app, claim, &sent)?, request, session, &sent).await
+    acquire::acquire(&app, &context, acquisition(claim, sent)?, request, session).await
 }
 
 /// `POST …/claims`: acquires the lock with an id that this node chooses before it forwards the request.
@@ -115,21 +111,20 @@ async fn create(
     let location = claim_path(&claim);
     let keyed = context.idempotency_key()?.is_some();
     let (mut sent, _) = request::json::<ClaimBody>(&context, body).await?;
-    let session = sent.take_new_session(&app)?;
-    context.relay.put_at(&location);
-    let acquisition = acquisition(&app, claim.clone(), &sent)?;
+    let session = sent.take_new_session()?;
     // Such a client asks to stay queued without a request, and can find the claim through its session.
     let outlives_request = sent.keep_waiting && sent.session.is_some();
+    let acquisition = acquisition(claim.clone(), sent)?;
     let result = if keyed || outlives_request {
-        acquire::acquire(&app, &context, acquisition, AcquireKind::Repeatable, session, &sent).await
+        acquire::acquire(&app, &context, acquisition, AcquireKind::Repeatable, session).await
     } else {
         let release_on_drop = ReleaseOnDrop::new(&app, &context, claim, &location);
         let result =
-            Box::pin(acquire::acquire(&app, &context, acquisition, AcquireKind::Once, session, &sent)).await;
-        release_on_drop.settle(context.relay.take_response().map_or(result, Ok)).await
+            Box::pin(acquire::acquire(&app, &context, acquisition, AcquireKind::Once, session)).await;
+        release_on_drop.settle(result).await
     };
     // The id is derived from the idempotency key, so a claim conflict means that the key was reused.
-    respond::created_at(&context, result, &location, keyed.then_some(ErrorCode::ClaimConflict)).await
+    respond::created_at(result, &location, keyed.then_some(ErrorCode::ClaimConflict))
 }
 
 fn claim_path(claim: &ClaimRef) -> String {
@@ -145,7 +140,7 @@ pub(super) fn reserved(what: &str) -> ApiError {
 }
 
 /// Validates the body of an acquire request.
-fn acquisition(app: &App, claim: ClaimRef, sent: &ClaimBody) -> Result<Acquisition, ApiError> {
+fn acquisition(claim: ClaimRef, sent: ClaimBody) -> Result<Acquisition, ApiError> {
     let ClaimBody {
         session,
         ttl_ms,
@@ -158,7 +153,7 @@ fn acquisition(app: &App, claim: ClaimRef, sent: &ClaimBody) -> Result<Acquisiti
         min_hold_ms,
         holding,
         new_session: _,
-    } = sent.clone();
+    } = sent;
     if session.is_none() && holding.is_some() {
         return Err(invalid_field(
             "/holding",
@@ -197,7 +192,7 @@ fn acquisition(app: &App, claim: ClaimRef, sent: &ClaimBody) -> Result<Acquisiti
         }
         min_hold_ms => Acquisition::WithHold(acquire, min_hold_ms),
     };
-    Ok(app.service.while_holding(acquisition, holding.map(held_claims).transpose()?))
+    Ok(acquisition.while_holding(holding.map(held_claims).transpose()?))
 }
 
 /// Validates the field `holding`. The ids need not be live: a claim can end while the request is on its way.

@@ -1,7 +1,7 @@
 //! Serves the web console on the API port, under the same limits as the REST API. Its pages are another crate's.
 //!
-//! The console's requests differ in three ways. Its cookie counts as a bearer token, here and nowhere else. A request without
-//! a valid credential goes on as an anonymous one, which gets the sign-in form. And none is relayed to another node.
+//! The console's requests differ in two ways. Its cookie counts as a bearer token, here and nowhere else. A request without
+//! a valid credential goes on as an anonymous one, which gets the sign-in form.
 
 use std::sync::Arc;
 
@@ -124,9 +124,8 @@ async fn identify(
 ) -> Result<Identified, ApiError> {
     let service = &app.service;
     let cookie = connection.is_tls().then(|| (console.token)(service, headers)).flatten();
-    // The cookies of 0.3.0 can have a second line.
-    if let Some(token) = cookie.as_ref().and_then(|text| text.split(|byte| *byte == b'\n').next())
-        && let Ok(bearer) = HeaderValue::from_bytes(&[b"Bearer ", token].concat())
+    if let Some(token) = cookie
+        && let Ok(bearer) = HeaderValue::from_bytes(&[b"Bearer ", &token[..]].concat())
     {
         headers.insert(AUTHORIZATION, bearer);
     }
@@ -159,7 +158,7 @@ fn is_own_host(names: &[String], headers: &HeaderMap) -> bool {
         || names.iter().any(|own| own.eq_ignore_ascii_case(name) || own.eq_ignore_ascii_case(&wildcard))
 }
 
-/// Middleware that receives the body within its limits, and gives the request a caller without a relay.
+/// Middleware that receives the body within its limits, and passes the caller on to the pages.
 async fn prepare(request: Request, next: Next) -> Result<Response, ApiError> {
     let (mut parts, body) = request.into_parts();
     let (context, body) = Context::split(Request::from_parts(parts.clone(), body));
@@ -171,10 +170,7 @@ async fn prepare(request: Request, next: Next) -> Result<Response, ApiError> {
         let detail = format!("the form has more than {FORM_FIELDS_MAX} fields; nothing was changed");
         return Err(ApiError::new(ErrorCode::TooLarge, detail));
     }
-    let caller = Caller::new(context.caller.authenticated().clone(), Arc::clone(context.caller.permit()));
-    parts
-        .extensions
-        .insert(Arc::new(caller.with_request_id(context.header(header::REQUEST_ID)?.unwrap_or_default())));
+    parts.extensions.insert(context.caller);
     Ok(next.run(Request::from_parts(parts, Body::from(body))).await)
 }
 

@@ -139,9 +139,8 @@ impl From<ServiceError> for ApiError {
             ServiceError::Unsupported => {
                 no_leader("the leader runs an older version that lacks this operation; nothing was changed")
             }
-            // The relay has the response that replaces this one.
-            ServiceError::Relayed => {
-                outcome_unknown("internal error: the leader's response was dropped", false)
+            ServiceError::Reserved => {
+                outcome_unknown("internal error: the leader sent an unknown error", false)
             }
         };
         converted.with_cause(cause)

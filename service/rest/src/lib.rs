@@ -34,7 +34,6 @@ mod ops;
 mod pages;
 mod prefix;
 mod read;
-mod relay;
 mod request;
 mod respond;
 mod retention;

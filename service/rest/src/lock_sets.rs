@@ -21,7 +21,7 @@ use crate::request::{self, Context, in_range, invalid_field, short_text};
 use crate::{App, read, respond};
 
 /// A [`LockSetRequest`](holdfast_api::lock_sets::LockSetRequest) and the later fields, for which that public type has no room.
-#[derive(Clone, serde::Serialize, serde::Deserialize)]
+#[derive(serde::Deserialize)]
 #[serde(deny_unknown_fields, expecting = "struct LockSetRequest")]
 struct LockSetBody {
     session: String,
@@ -31,10 +31,7 @@ struct LockSetBody {
     #[serde(default)]
     keep_waiting: bool,
     label: Option<String>,
-    /// A request that is relayed to the first release must have neither this field nor the next.
-    #[serde(skip_serializing)]
     holding: Option<Vec<String>>,
-    #[serde(skip_serializing)]
     new_session: Option<SessionRequest>,
 }
 
@@ -72,9 +69,8 @@ pub(crate) async fn put(
         return Err(reserved("claim"));
     }
     let (sent, _) = request::json::<LockSetBody>(&context, body).await?;
-    let LockSetBody { session, locks: named, wait_ms, keep_waiting, label, holding, new_session } =
-        sent.clone();
-    let new_session = NewSession::parse(&app, Some(&session), new_session)?;
+    let LockSetBody { session, locks: named, wait_ms, keep_waiting, label, holding, new_session } = sent;
+    let new_session = NewSession::parse(Some(&session), new_session)?;
     let acquire = AcquireSet {
         namespace,
         claim,
@@ -83,9 +79,8 @@ pub(crate) async fn put(
         if_held: if_held(wait_ms, keep_waiting)?,
         label: short_text("/label", label.unwrap_or_default(), limits::LABEL_BYTES_MAX)?,
     };
-    let acquisition =
-        app.service.while_holding(Acquisition::Set(acquire), holding.map(held_claims).transpose()?);
-    acquire::acquire(&app, &context, acquisition, acquire::AcquireKind::Repeatable, new_session, &sent).await
+    let acquisition = Acquisition::Set(acquire).while_holding(holding.map(held_claims).transpose()?);
+    acquire::acquire(&app, &context, acquisition, acquire::AcquireKind::Repeatable, new_session).await
 }
 
 /// `GET …/lock-sets/{claim}`: the set's state, for example after a lost response.

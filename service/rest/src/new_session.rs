@@ -20,23 +20,13 @@ pub(super) struct NewSession {
 
 impl NewSession {
     /// Validates the field, and the field `session` beside it.
-    pub(super) fn parse(
-        app: &App,
-        id: Option<&str>,
-        request: Option<SessionRequest>,
-    ) -> Result<Option<Self>, ApiError> {
+    pub(super) fn parse(id: Option<&str>, request: Option<SessionRequest>) -> Result<Option<Self>, ApiError> {
         let Some(request) = request else { return Ok(None) };
         let id =
             id.ok_or_else(|| invalid_field(POINTER, "new_session requires session, the id to create"))?;
         let id = SessionId::new(id)?;
         if id.is_reserved() {
             return Err(reserved("session"));
-        }
-        if app.service.may_relay() {
-            return Err(invalid_field(
-                POINTER,
-                "new_session needs cluster level 2; create the session first",
-            ));
         }
         let spec = sessions::spec(request).map_err(|mut error| {
             error.0.pointer = error.0.pointer.take().map(|pointer| format!("{POINTER}{pointer}"));

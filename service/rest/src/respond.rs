@@ -1,12 +1,11 @@
 //! Builds responses with their common headers.
 
 use axum::body::Body;
-use axum::response::{IntoResponse, Response};
-use holdfast_api::{ErrorCode, Problem};
+use axum::response::Response;
+use holdfast_api::ErrorCode;
 use holdfast_core::domain::Rejection;
 use holdfast_core::{NodeId, Revision};
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
-use http_body_util::{BodyExt, Collected};
 use serde::Serialize;
 
 use crate::error::{self, ApiError};
@@ -17,8 +16,6 @@ pub(crate) const CLUSTER_ID: HeaderName = HeaderName::from_static("cluster-id");
 pub(crate) const CLUSTER_REPLACES: HeaderName = HeaderName::from_static("cluster-replaces");
 pub(crate) const REPLACED: HeaderName = HeaderName::from_static("replaced-clusters");
 pub(crate) const GUARD_CLUSTER: HeaderName = HeaderName::from_static("guard-cluster");
-pub(crate) const FORWARDED: HeaderName = HeaderName::from_static("holdfast-forwarded");
-pub(crate) const FORWARDED_TO: HeaderName = HeaderName::from_static("holdfast-forwarded-to");
 pub(crate) const PREFER: HeaderName = HeaderName::from_static("prefer");
 pub(crate) const REQUEST_ID: HeaderName = HeaderName::from_static("request-id");
 pub(crate) const REVISION: HeaderName = HeaderName::from_static("revision");
@@ -77,26 +74,18 @@ pub(crate) fn empty(status: StatusCode, revision: Revision) -> Response {
 /// Returns the response to a `POST` whose id this node chose, with the `Location` of what it created.
 ///
 /// `reused` is the error code by which an id from an idempotency key shows that the key belongs to another request.
-pub(crate) async fn created_at(
-    context: &Context,
+pub(crate) fn created_at(
     result: Result<Response, ApiError>,
     location: &str,
     reused: Option<ErrorCode>,
 ) -> Result<Response, ApiError> {
-    let (mut parts, body) =
-        context.relay.take_response().unwrap_or_else(|| result.into_response()).into_parts();
-    if parts.status.is_success() {
-        let location = HeaderValue::from_str(location).expect("an encoded path is ASCII");
-        parts.headers.insert(http::header::LOCATION, location);
-        return Ok(Response::from_parts(parts, body));
-    }
-    let body = body.collect().await.map(Collected::to_bytes).unwrap_or_default();
-    match serde_json::from_slice::<Problem>(&body) {
-        Ok(problem) if reused == Some(problem.code()) => {
-            Err(error::from_rejection(Rejection::ReplayKeyReused))
-        }
-        Ok(_) | Err(_) => Ok(Response::from_parts(parts, Body::from(body))),
-    }
+    let is_reuse = |error: &ApiError| reused == Some(error.code());
+    let mut response = result.map_err(|error| {
+        if is_reuse(&error) { error::from_rejection(Rejection::ReplayKeyReused) } else { error }
+    })?;
+    let location = HeaderValue::from_str(location).expect("an encoded path is ASCII");
+    response.headers_mut().insert(http::header::LOCATION, location);
+    Ok(response)
 }
 
 /// Returns a node id as a header value.

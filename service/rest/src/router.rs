@@ -199,13 +199,7 @@ async fn around(State(app): State<Arc<App>>, request: Request, next: Next) -> Re
     // At debug level, so that it costs nothing otherwise.
     let span = tracing::debug_span!("request", request_id = %id.to_str().unwrap_or_default(), node = %app.service.node_id(), method = %method, route);
     let in_flight = app.service.metrics().request_began();
-    let mut response = if is_for_another(&app, &request) {
-        error::no_leader(
-            "the request was forwarded to a different node that previously had this address; nothing was \
-             changed",
-        )
-        .into_response()
-    } else if is_known_as_replaced(&app, &request) {
+    let mut response = if is_known_as_replaced(&app, &request) {
         let detail = "the client has used a cluster that has replaced this one; nothing was changed";
         error::no_leader(detail).with_cause(Some("cluster-replaced")).into_response()
     } else if let Err(closed) = app.service.check_open()
@@ -256,13 +250,6 @@ fn is_known_as_replaced(app: &App, request: &Request) -> bool {
     let is_own =
         |name: &str| own.id == name || lineage.succession.is_outranked_by(name, app.service.revision());
     listed.to_str().is_ok_and(|listed| listed.split(',').map(str::trim).any(is_own))
-}
-
-/// Returns whether another node relayed the request to a third one, which had this address before.
-fn is_for_another(app: &App, request: &Request) -> bool {
-    // Over TLS, the header is a client's, and is rejected as such.
-    request.headers().get(respond::FORWARDED_TO).is_some_and(|meant| *meant != app.headers.served_by)
-        && !request.extensions().get().is_some_and(ClientConnection::is_tls)
 }
 
 /// Returns whether the router rejected the path before a handler saw it, which it does in plain text.

@@ -76,10 +76,8 @@ pub(crate) async fn post(State(app): State<Arc<App>>, request: Request) -> Resul
     let id = SessionId::new(context.chosen_id()?)?;
     let location = path::session(id.as_str());
     let keyed = context.idempotency_key()?.is_some();
-    context.relay.put_at(&location);
     let created = create(&app, &context, id, body).await;
-    let mut response =
-        respond::created_at(&context, created, &location, keyed.then_some(ErrorCode::SessionExists)).await?;
+    let mut response = respond::created_at(created, &location, keyed.then_some(ErrorCode::SessionExists))?;
     if response.status() == StatusCode::OK {
         // A repeated POST gets the response of the first one.
         *response.status_mut() = StatusCode::CREATED;

@@ -109,7 +109,7 @@ pub enum SeededBug {
     ZookeeperReplyWithoutRenewal,
     /// A node stops listing an old encryption key before it has encrypted its rows with the new one.
     KeyListShortenedEarly,
-    /// A restore or a forced promotion grants locks at once, although it was asked for a quiet period.
+    /// A restore or a forced switch grants locks at once, although it was asked for a quiet period.
     QuietPeriodSkipped,
     /// A leader renews sessions until it has applied its retirement.
     RenewalDuringRetirement,

@@ -2,7 +2,7 @@
 
 use holdfast_core::domain::{ZnodeOp, ZnodeOutcome};
 use holdfast_core::limits::ZNODE_ACL_MAX;
-use holdfast_node::service::{ClusterRefusal, Demand, Priority, SMALL_BYTES_MAX, ServiceError};
+use holdfast_node::service::{Demand, Priority, SMALL_BYTES_MAX};
 use holdfast_zookeeper_wire::{Code, Op, Request, Response, Stat, flags};
 
 use crate::Result;
@@ -142,19 +142,6 @@ impl Worker<'_> {
         Ok(())
     }
 
-    /// Beside members without the level for a write, it gets the error that those would give.
-    /// The index is that of its first operation that needs the level.
-    fn code_of_write(&self, error: ServiceError, batch: &[Vec<ZnodeOp>]) -> Result<(usize, Code)> {
-        let ServiceError::Cluster(ClusterRefusal::MembersLackLevel, why) = error else {
-            return Ok((0, code_of(error)?));
-        };
-        self.client.warn(&why);
-        let first = |has: fn(&ZnodeOp) -> bool, code| Some((batch.iter().flatten().position(has)?, code));
-        let found = first(ZnodeOp::has_ttl, Code::UNIMPLEMENTED)
-            .or_else(|| first(ZnodeOp::names_certificate, Code::INVALID_ACL));
-        Ok(found.unwrap_or((0, Code::BAD_ARGUMENTS)))
-    }
-
     /// Executes writes and responds to them, unless several are rejected as a whole.
     async fn write(&mut self, frames: &[Box<Frame>], batch: &[Vec<ZnodeOp>]) -> Result<Result<(), Code>> {
         let session = &self.session;
@@ -165,10 +152,10 @@ impl Worker<'_> {
             .await
         {
             Ok(outcomes) => outcomes,
-            Err(error) if frames.len() > 1 => return Ok(Err(self.code_of_write(error, batch)?.1)),
+            Err(error) if frames.len() > 1 => return Ok(Err(code_of(error)?)),
             Err(error) => vec![ZnodeOutcome {
                 revision: self.client.service.revision(),
-                result: Err(self.code_of_write(error, batch)?),
+                result: Err((0, code_of(error)?)),
             }],
         };
 

@@ -66,22 +66,17 @@ pub(super) struct HoldfastCluster {
 }
 
 impl HoldfastCluster {
-    /// Starts a cluster at the highest cluster level of its build, to which a release before 0.4.0 must be raised.
+    /// Starts a cluster.
     pub(super) async fn start(binary: &Binary, api: Api, shape: ClusterShape, is_aged: bool) -> Result<Self> {
         // With the default of a minute, a measurement would include either all of the retention's work or none.
         let args = Vec::from_iter(is_aged.then(|| "--compaction-period-ms=1000".to_owned()));
-        let started = match api {
+        Ok(match api {
             Api::Rest(AccessControl::Open) => Box::pin(Self::start_open(binary, shape, args)).await?,
             Api::Rest(AccessControl::Enforced) => {
                 Box::pin(Self::start_enforced(binary, shape.network_delay, args)).await?
             }
             Api::Etcd => Box::pin(Self::start_for_etcd(binary, args)).await?,
-        };
-        let admin = started.admin()?;
-        let members = admin.cluster_level().await?.value.members;
-        let level = members.iter().find_map(|member| member.supported_level);
-        admin.raise_cluster_level(level.context("no member reports a level")?).await?;
-        Ok(started)
+        })
     }
 
     fn admin(&self) -> Result<Client> {

@@ -81,8 +81,7 @@ impl Cluster {
             (security, tls)
         });
         let key_file = KeyFile::default();
-        // A new cluster with a key refuses a level without encryption.
-        if settings.has(Feature::Encryption) && rand::random_bool(0.3) && settings.first_level >= 5 {
+        if settings.has(Feature::Encryption) && rand::random_bool(0.3) {
             key_file.add_key();
         }
         let cluster: &Self =
@@ -140,11 +139,6 @@ impl Cluster {
     }
 
     fn start_node(&self, host: HostId) {
-        self.start_node_after(host, async |_| ());
-    }
-
-    /// Starts a node whose process first runs `prepare` on the data directory.
-    pub fn start_node_after(&self, host: HostId, prepare: impl AsyncFnOnce(&Path) + Send + 'static) {
         let config = self.config(host);
         let workers = self.settings.workers;
         let mut node = self.node(host);
@@ -158,7 +152,6 @@ impl Cluster {
                 tokio::runtime::Builder::new_multi_thread().worker_threads(workers).enable_all().build();
             let runtime = runtime.expect("start a runtime");
             let config = NodeConfig { data_dir: os::disk::data_dir(process), ..config };
-            runtime.block_on(prepare(&config.data_dir));
             let is_new =
                 !config.data_dir.join("identity").exists() || config.data_dir.join("FIRST_START").exists();
             let result = runtime.block_on(serve(host, config, stop));
@@ -193,9 +186,6 @@ impl Cluster {
             8 * heartbeat_ms
         );
         let standby_of = self.node(host).standby_of.clone();
-        if (host == 1 && standby_of.is_empty()) || self.settings.keeps_first_level {
-            text += &format!(" --max-cluster-level {}", self.settings.first_level);
-        }
         if self.settings.has(Feature::Etcd) {
             text += &format!(" --etcd-listen {ip}:2379");
         }

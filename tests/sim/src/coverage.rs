@@ -26,7 +26,6 @@ pub enum Goal {
     Expire,
     RollbackConfig,
     Txn,
-    Compact,
     AcquireSet,
     Proclaim,
     As,
@@ -78,11 +77,10 @@ pub enum Goal {
     ExpiryProposedAgain,
     IdempotencyKeyReplayed,
     OutcomeUnknown,
-    LevelRaised,
-    /// A conversion had so many older versions that it took several steps.
-    HistoryConverted,
     /// An old encryption key was removed from the file.
     KeyRemoved,
+    /// The changes from before a forced switch were dropped.
+    Compact,
     Retired,
     Resumed,
     QuietPeriodEnded,

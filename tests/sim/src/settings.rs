@@ -111,10 +111,6 @@ pub struct Settings {
     /// The voters, and a host for observers and new members.
     pub hosts: usize,
     pub features: Vec<Feature>,
-    /// The level at which the cluster starts, as if an older release had created it.
-    pub first_level: u32,
-    /// Whether it also stays there. Otherwise any leader but the first raises it, or else the administrator does.
-    pub keeps_first_level: bool,
     /// The longest pause of a client between two operations, while the cluster is not quiet.
     pub pause_ms: u64,
     pub workers: usize,
@@ -134,14 +130,10 @@ impl Settings {
         let voters = pick(&[1, 3, 3, 3, 3, 3, 3, 5]);
         let drift = pick(&[0.0, 0.0, 0.009, 0.009, 0.009, 0.1]);
         let is_complete = seed.is_multiple_of(8);
-        // Chance alone hardly ever leaves a cluster at a low level until it compacts its history.
-        let is_plain = seed % 16 == 9;
         let is_chosen = |feature: &Feature| match feature {
-            _ if is_plain => matches!(feature, Feature::Keys | Feature::Watches),
             // Its checkers compare TTLs with the clients' clock.
             Feature::History => drift == 0.0 && random_bool(0.3),
             _ if is_complete => true,
-            // They need a high cluster level at once, and the lower levels need seeds too.
             Feature::Holds | Feature::Releases | Feature::Zookeeper => random_bool(0.25),
             // With the complete seeds, a third of all.
             Feature::Encryption => random_bool(0.24),
@@ -156,12 +148,6 @@ impl Settings {
             voters,
             hosts: voters + 1,
             features: Feature::VARIANTS.iter().copied().filter(is_chosen).collect(),
-            first_level: if is_plain || is_complete || random_bool(0.5) {
-                random_range(1..=4)
-            } else {
-                LEVEL.0
-            },
-            keeps_first_level: is_plain,
             pause_ms: pick(&[1_000, 2_000, 2_000, 5_000]),
             workers: pick(&[1, 1, 1, 2]),
             preemption: pick(&[0.0, 0.01, 0.05]),
@@ -170,7 +156,7 @@ impl Settings {
             snapshot_bytes: pick(&[16 << 10, 16 << 10, 64 << 10, 1 << 20]),
             // A minority and a new member share this rate. Each needs more than the rate at which the log grows.
             transfer_bytes_per_second: pick(&[20_000 * (voters as u64 / 2 + 1), 100_000_000]),
-            retention_ms: if is_plain { 5_000 } else { pick(&[5_000, 30_000, 3_600_000]) },
+            retention_ms: pick(&[5_000, 30_000, 3_600_000]),
             latency: micros(50)..micros(pick(&[200, 1_000, 5_000])),
             sync_time: micros(100)..micros(pick(&[500, 3_000, 10_000])),
             drift,
@@ -188,22 +174,7 @@ impl Settings {
         };
         let settings = all.find(fits).expect("the sequence has no end");
         let features = focus.features().to_vec();
-        Self {
-            focus: Some(focus),
-            is_complete: false,
-            features,
-            first_level: LEVEL.0,
-            keeps_first_level: false,
-            ..settings
-        }
-    }
-
-    /// Returns whether a workload cannot start at a low cluster level.
-    pub fn needs_newest_level(&self) -> bool {
-        use Feature::{Encryption, Etcd, Holds, Releases, Standby, Tenants, Zookeeper};
-        [Encryption, Etcd, Holds, Releases, Standby, Tenants, Zookeeper]
-            .into_iter()
-            .any(|feature| self.has(feature))
+        Self { focus: Some(focus), is_complete: false, features, ..settings }
     }
 
     pub fn has(&self, feature: Feature) -> bool {

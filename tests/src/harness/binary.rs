@@ -63,13 +63,13 @@ impl Binary {
         Self::at(script)
     }
 
-    /// Returns the highest cluster level that it supports. The first release does not print one.
+    /// Returns the highest cluster level that it supports.
     pub fn supported_level(&self) -> Result<u32> {
         let output =
             deadline::output(Command::new(&self.path).arg("--version")).context("get the version")?;
         let text = String::from_utf8(output.stdout)?;
         let level = text.lines().find_map(|line| line.strip_prefix("highest supported cluster level: "));
-        Ok(level.unwrap_or("1").parse()?)
+        Ok(level.context("it prints no level")?.parse()?)
     }
 
     /// The path of the binary.

@@ -54,7 +54,7 @@ impl NodeOptions {
         self
     }
 
-    /// Keeps the cluster at a low level, as if an older release had created it. Such a release ignores the variable.
+    /// Starts a new cluster at a level below that of its build.
     #[must_use]
     pub fn with_level_max(mut self, level: u32) -> Self {
         self.env.push((LEVEL_MAX_ENV.to_owned(), level.to_string()));

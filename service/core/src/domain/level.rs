@@ -20,6 +20,9 @@ pub const LEVEL: Level = Level::SUSPENSION;
 /// The highest level of the last release. A cluster reaches it by itself, because that keeps the way back to that release open.
 pub const RELEASED_LEVEL: Level = Level::HOLDS;
 
+/// The level of the previous release. No cluster runs below it.
+pub const FLOOR: Level = Level(6);
+
 impl Level {
     /// The level of the first release.
     pub const FIRST: Self = Self(1);

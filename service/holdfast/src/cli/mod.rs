@@ -305,11 +305,6 @@ pub fn run() -> ExitCode {
         Command::Backup(args) => run_client_command(globals, async |target| backup::run(args, &target).await),
         Command::Restore(args) => finish(restore::run(args)),
         Command::Recover(args) => finish(recover::run(&args)),
-        Command::Standby(StandbyCommand::Promote(args)) => {
-            run_client_command(globals.at(args.url.clone()), async |target| {
-                standby::promote(&args, &target).await
-            })
-        }
         Command::Standby(StandbyCommand::Switchover(args)) => {
             run_client_command(globals.at(args.url.clone()), async |target| {
                 holdfast_cli::switchover::run(args, target).await

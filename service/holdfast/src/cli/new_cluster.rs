@@ -111,9 +111,6 @@ impl NewClusterArgs {
             RestoreError::Read(_)
             | RestoreError::Backup(_)
             | RestoreError::Changed
-            | RestoreError::NoStandby
-            | RestoreError::NotRetired { .. }
-            | RestoreError::HasSuccessor { .. }
             | RestoreError::EncryptionUnspecified
             | RestoreError::Exhausted(_)
             | RestoreError::Rows(_) => of_source(),
@@ -147,8 +144,6 @@ impl NewClusterArgs {
         let mut flags = String::new();
         if etcd.is_some() || (restored.backup.is_none() && request.kind == RestoreKind::Backup) {
             flags = format!(" --etcd-listen HOST:2379 --etcd-namespace {}", request.etcd_namespace);
-        } else if request.kind == RestoreKind::Switchover {
-            lines.push("kept      all sessions and locks, whose TTLs start again with the node".to_owned());
         } else {
             lines.push("ended     all sessions, with their claims and ephemeral keys".to_owned());
         }
@@ -205,9 +200,6 @@ fn describe_policy(
 ) -> Vec<String> {
     let tokens = if kind == RestoreKind::Backup || drops_tokens { "all static tokens, and " } else { "" };
     let mut lines = vec![format!("dropped   {tokens}the bindings that a controller manages")];
-    if kind == RestoreKind::Switchover {
-        return lines;
-    }
     let count = policy.records(Kind::Binding).count();
     lines.push(format!(
         "bindings  {count} restored; repeat the deletions and revocations made since the backup"

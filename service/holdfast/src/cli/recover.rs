@@ -42,10 +42,6 @@ pub(super) struct RecoverArgs {
     /// Only move the old data aside, so that the node can join the new cluster
     #[arg(long, requires = "cluster_id", group = "mode")]
     set_aside: bool,
-    /// Keep sessions, locks and watches, as a planned promotion does. Only the operator may use it: a stopped standby cannot tell
-    /// whether its primary is still retired, so the caller must have just seen that.
-    #[arg(long, hide = true, requires = "cluster_id", group = "mode")]
-    switchover: bool,
     /// Recover although a majority of the old voters still responds, or the cluster has a successor.
     /// Two clusters can then grant the same locks
     #[arg(long, env = "HOLDFAST_RECOVER_FORCE", requires = "cluster_id")]
@@ -69,11 +65,7 @@ pub(super) fn run(args: &RecoverArgs) -> Result<(), Fatal> {
     if args.set_aside {
         return set_aside(dir, occupant.as_ref());
     }
-    let request = if args.switchover {
-        args.cluster.request(RestoreKind::Switchover, QuietPeriod::Unspecified)?
-    } else {
-        args.cluster.request(RestoreKind::Recovery, QuietPeriod::Automatic)?
-    };
+    let request = args.cluster.request(RestoreKind::Recovery, QuietPeriod::Automatic)?;
     if let Some(file) = &args.from_backup {
         // A backup often replaces data that is damaged, which then names no members to ask.
         if let Some(Occupant::Node(node)) = &occupant
@@ -116,7 +108,7 @@ fn check_cluster(dir: &Path, node: &NodeIdentity, expected: &str) -> Result<(), 
 
 /// Returns the cluster that must have stopped, unless the caller vouches for that.
 fn cluster_to_check(args: &RecoverArgs) -> Option<&str> {
-    args.cluster_id.as_deref().filter(|_| !args.force && !args.switchover)
+    args.cluster_id.as_deref().filter(|_| !args.force)
 }
 
 /// Refuses while the old cluster or a successor can still serve, as far as a directory shows that.

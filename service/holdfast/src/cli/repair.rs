@@ -19,7 +19,7 @@ instead   If the other members have a quorum, remove this member and add a new n
           data directory. That loses nothing. If a file was only moved away, put it back.";
 
 const STANDBY_RISK: &str = "\
-risk      The standby forgets these entries. Until it has caught up again, a promotion loses them,
+risk      The standby forgets these entries. Until it has caught up again, a forced switch loses them,
           and cannot report since when writes are missing.
 instead   If its primary is intact, start this standby with an empty data directory. That loses
           nothing. If a file was only moved away, put it back.";

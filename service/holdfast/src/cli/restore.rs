@@ -153,9 +153,6 @@ pub(super) fn exit_reason(error: &RestoreError) -> ExitReason {
             .and_then(|cause| cause.downcast_ref())
             .map_or(ExitReason::Refused, |fatal: &Fatal| fatal.exit),
         RestoreError::EncryptionUnspecified => ExitReason::Usage,
-        RestoreError::NoStandby | RestoreError::NotRetired { .. } | RestoreError::HasSuccessor { .. } => {
-            ExitReason::Conflict
-        }
         RestoreError::Backup(_)
         | RestoreError::Changed
         | RestoreError::Exhausted(_)

@@ -61,12 +61,6 @@ impl Permit {
         self.flow(Pool::Memory, Purpose::Body).held().load(std::sync::atomic::Ordering::Relaxed)
     }
 
-    /// Waits for the memory to receive one message of a stream.
-    #[deprecated(note = "use an `Allowance`")]
-    pub async fn take_body(&self, bytes: usize) -> Result<Charge> {
-        self.take(Pool::Memory, Purpose::Body, bytes).await
-    }
-
     /// Waits for the memory that decoding the request will allocate, in place of an earlier reservation.
     pub async fn reserve_decoded(&self, bytes: usize) -> Result<()> {
         self.held().decoded = None;
@@ -106,12 +100,6 @@ impl Permit {
     /// Hands over the reservation or the charge for the last large result, to be held until the response is sent.
     pub fn take_result(&self) -> Option<Charge> {
         self.held().response.take().filter(|charge| charge.units() > 0)
-    }
-
-    /// Hands over the reservation.
-    #[deprecated(note = "use `take_result`")]
-    pub fn take_reserved_response(&self) -> Option<Charge> {
-        self.take_result()
     }
 
     /// Returns the memory and the scan permit of a request that has dropped its body and its last result.

@@ -227,13 +227,6 @@ impl Charge {
         true
     }
 
-    /// Adds a further charge from the same pool.
-    #[deprecated(note = "keep both charges")]
-    pub fn merge(&mut self, more: Self) {
-        self.flow.record(&mut self.flow.state(), self.units, self.units + more.units);
-        self.units += more.units;
-    }
-
     /// Returns all but `units` to the pool, when an estimate was too high.
     pub fn shrink_to(&mut self, units: usize) {
         self.try_resize(units.min(self.units));

@@ -54,7 +54,7 @@ impl Service {
         }
         let result = match self.verify(&credentials, &caller.identity) {
             // Boxed, so that other requests need no memory for this case.
-            Err(error) if error.depends_on_policy() && (mode.is_enforced() || self.is_policy_ready()) => {
+            Err(error) if error.depends_on_policy() && (mode.is_enforced() || self.raft.is_founded()) => {
                 Box::pin(self.verify_with_leader(&credentials, &caller.identity, error)).await
             }
             result => result.map_err(|error| Rejected { error, is_certain: true }),

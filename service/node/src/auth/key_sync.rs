@@ -126,7 +126,7 @@ impl Service {
             self.auth.sources.lock().retain(|source, _| servers.contains_key(source));
             let is_down = policy.keys(&KeySource::Kubernetes).and_then(down_since_ms).is_some();
             self.auth.counters.outage.set(i64::from(is_down && servers.contains_key(&KeySource::Kubernetes)));
-            if self.raft.status().leading.is_none() || !self.is_policy_ready() {
+            if self.raft.status().leading.is_none() || !self.raft.is_founded() {
                 servers.clear();
             }
             fetchers.retain(|source, (server, _)| servers.get(source) == Some(server));

@@ -24,19 +24,6 @@ pub enum RestoreError {
          or --plaintext to store the data unencrypted; in both cases, give the key file of a replaced directory if you have it"
     )]
     EncryptionUnspecified,
-    /// A promotion has read the backup of a member.
-    #[error("it is a member of a cluster, not a standby")]
-    NoStandby,
-    /// A switchover would keep the sessions of a cluster that can still renew them.
-    #[error(
-        "the primary is not retired; run `holdfast cluster retire --cluster-id {cluster_id}` on it first"
-    )]
-    NotRetired { cluster_id: String },
-    /// A planned promotion would be the second successor.
-    #[error(
-        "the primary has a successor already, cluster {successor}; only if that one is lost, repeat with --force"
-    )]
-    HasSuccessor { successor: String },
     /// The file changed between the two reads.
     #[error("the backup file changed while it was being read")]
     Changed,

@@ -160,7 +160,7 @@ pub struct Manifest {
     /// Raft's own rows in base64, if it is the base of a standby.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) position: Option<(String, Option<String>)>,
-    /// A further such row, which 0.3.0 lacks.
+    /// A further such row, which a backup below level 6 can lack.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) milestones: Option<String>,
 }
@@ -178,7 +178,7 @@ pub struct NodeAddresses {
 pub struct StandbyOrigin {
     /// The backup has every write that was acknowledged before this time. Absent if the standby has never caught up.
     pub complete_as_of: Option<String>,
-    /// The API URLs of its primary. 0.3.0 names none.
+    /// The API URLs of its primary. A backup below level 6 can lack them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) endpoints: Vec<String>,
 }

@@ -16,7 +16,6 @@ mod format;
 mod format_test;
 mod new_cluster;
 mod pack;
-mod promote;
 mod quiet;
 mod recover;
 mod replaced;
@@ -26,15 +25,12 @@ mod restore_test;
 mod unpack;
 mod verify;
 
-pub use holdfast_storage::data_dir::AwaitedHandover;
-
 pub use error::RestoreError;
 pub use etcd::EtcdSummary;
 pub use format::{FORMAT, Manifest, NodeAddresses, StandbyOrigin, hex};
 pub use new_cluster::{Restoration, RestoreEncryption, RestoreRequest};
 pub(crate) use new_cluster::{first_revision_now, new_cluster_id, new_history_id};
 pub use pack::Packer;
-pub use promote::Promotion;
 pub use quiet::{Quiet, QuietPeriod};
 pub use recover::{Survivor, earlier_rebuild};
 pub use restore::{RestoreStage, manifest_of, restore};

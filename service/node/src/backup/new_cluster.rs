@@ -14,9 +14,7 @@ use holdfast_core::domain::{
 use holdfast_core::{NamespaceName, NodeId, Revision};
 use holdfast_raft::{self as raft, OldLeases};
 use holdfast_runtime::seeded_bugs::{self, SeededBug};
-use holdfast_storage::data_dir::{
-    AwaitedHandover, NewDirectory, NodeIdentity, Occupant, RestoreTarget, Restored,
-};
+use holdfast_storage::data_dir::{NewDirectory, NodeIdentity, Occupant, RestoreTarget, Restored};
 use holdfast_storage::encryption::Keys;
 use holdfast_storage::state_db::StateDb;
 use holdfast_storage::sticky_error::StorageError;
@@ -147,8 +145,6 @@ pub(super) struct NewCluster<'a> {
     /// The cluster of the data that the directory replaces.
     replaced_cluster: Option<String>,
     pub(super) replaced: ReplacedData,
-    /// As [`Lineage::source`].
-    pub(super) source: Contact,
 }
 
 impl<'a> NewCluster<'a> {
@@ -174,15 +170,7 @@ impl<'a> NewCluster<'a> {
             cluster_id,
             replaced_cluster,
             replaced: ReplacedData::default(),
-            source: Contact::default(),
         })
-    }
-
-    pub(super) fn as_successor(&self) -> SuccessorView {
-        SuccessorView::new(
-            self.cluster_id.clone(),
-            holdfast_api::cluster::NodeId(self.identity.node_id.as_u64()),
-        )
     }
 
     /// Stores the rows of a part of a backup.
@@ -200,7 +188,7 @@ impl<'a> NewCluster<'a> {
             member: self.identity.node_id,
             also_replaces: self.replaced_cluster.clone(),
             earlier: self.replaced.predecessors.clone(),
-            source: self.source.clone(),
+            source: Contact::default(),
         })
     }
 
@@ -210,27 +198,12 @@ impl<'a> NewCluster<'a> {
         manifest: Option<&Manifest>,
         checksum: [u8; 32],
     ) -> Result<Restoration, RestoreError> {
-        let kind = self.request.kind;
         let leases = raft::old_leases(&self.state).map_err(RestoreError::Rows)?;
         let last = raft::revision_of(&self.state).map_err(RestoreError::Rows)?;
         let mut lineage = self.lineage(last, manifest.and_then(|manifest| manifest.made_at.parse().ok()))?;
         let succession = raft::stored_succession(&self.state).map_err(RestoreError::Rows)?;
         lineage.earlier.splice(..0, predecessors_with_rivals(&succession));
-        if kind == RestoreKind::Switchover {
-            let history_id = raft::history_if_retired(&self.state).map_err(RestoreError::Rows)?;
-            lineage.history_id =
-                history_id.ok_or_else(|| RestoreError::NotRetired { cluster_id: "ID".to_owned() })?;
-            if let Some(successor) = &succession.successor {
-                return Err(RestoreError::HasSuccessor { successor: successor.cluster_id.clone() });
-            }
-            // Only a copy from a running standby has a way to its primary.
-            if let Some(manifest) = manifest.filter(|manifest| Level(manifest.level) >= Level::SUCCESSION) {
-                let awaited =
-                    AwaitedHandover { cluster_id: manifest.cluster_id.clone(), revision: last.as_u64() };
-                self.directory.await_handover(&awaited)?;
-            }
-        }
-        let kind = if self.request.drops_tokens { RestoreKind::Backup } else { kind };
+        let kind = if self.request.drops_tokens { RestoreKind::Backup } else { self.request.kind };
         raft::begin_lineage(&self.state, kind, &lineage).map_err(RestoreError::Rows)?;
         self.finish(&lineage, leases, checksum)
     }
@@ -250,7 +223,6 @@ impl<'a> NewCluster<'a> {
         }
         let inherited_ms = leases.quiet_ms;
         let quiet = request.quiet.resolve(leases, replaced.leases);
-        // Without a quiet period, the cluster stays at the level of the copy.
         if quiet.period_ms != inherited_ms && !seeded_bugs::active(SeededBug::QuietPeriodSkipped) {
             apply(Command::Operate(OperatingCommand::Quiet { period_ms: quiet.period_ms }))?;
         }

@@ -123,10 +123,10 @@ pub struct ServeArgs {
     /// [default: 5% of the disk, at least 32 MiB and at most 1 GiB]
     #[arg(long, env = "HOLDFAST_DISK_RESERVE_BYTES", value_name = "BYTES")]
     pub disk_reserve_bytes: Option<u64>,
-    /// Highest cluster level that a cluster reaches by itself while this node leads. Set it on all
-    /// nodes to keep the way back to an older release open. `holdfast cluster raise-level` can still
-    /// go higher [default: no limit]
-    #[arg(long, env = "HOLDFAST_MAX_CLUSTER_LEVEL", value_name = "LEVEL", value_parser = clap::value_parser!(u32).range(1..))]
+    /// Highest cluster level at which this node starts a new cluster, so that the cluster can go back
+    /// to the previous release. At least 6. `holdfast cluster raise-level` can still go higher
+    /// [default: no limit]
+    #[arg(long, env = "HOLDFAST_MAX_CLUSTER_LEVEL", value_name = "LEVEL")]
     pub max_cluster_level: Option<u32>,
     /// The access mode and TLS.
     #[command(flatten)]

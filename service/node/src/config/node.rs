@@ -5,7 +5,7 @@ use std::num::NonZeroU64;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use holdfast_core::domain::{Level, Settings};
+use holdfast_core::domain::{FLOOR, Level, Settings};
 use holdfast_core::{Member, Suffrage};
 use holdfast_raft::RaftConfig;
 use holdfast_runtime::tls::{AccessMode, TlsFiles};
@@ -203,7 +203,7 @@ impl NodeConfig {
             etcd,
             raft: args.raft.resolve(file.raft)?,
             bootstrap: bootstrap::resolve(args.bootstrap, file.bootstrap)?,
-            level_max: Level(args.max_cluster_level.or(file.max_cluster_level).unwrap_or(u32::MAX)),
+            level_max: level_max(args.max_cluster_level.or(file.max_cluster_level))?,
             compaction_period: compaction_period(args.compaction_period_ms.or(file.compaction_period_ms))?,
             streams_max: args.streams_max.or(file.streams_max).unwrap_or(STREAMS_MAX_DEFAULT),
             snapshot_bytes_per_second: snapshot_rate(args.snapshot_mb_per_s.or(file.snapshot_mb_per_s))?,
@@ -302,6 +302,19 @@ fn gossip_seeds(seeds: Vec<String>) -> Result<Vec<String>, ConfigError> {
         check_host("gossip-seeds", host.trim_matches(['[', ']']))?;
     }
     Ok(seeds)
+}
+
+fn level_max(level: Option<u32>) -> Result<Level, ConfigError> {
+    let level = Level(level.unwrap_or(u32::MAX));
+    if FLOOR <= level {
+        return Ok(level);
+    }
+    let why = format!(
+        "this version raises every cluster to level {}, which cannot be undone; remove the setting, or keep the version that \
+         runs now",
+        FLOOR.0
+    );
+    Err(ConfigError::invalid("max-cluster-level", level.0, why))
 }
 
 fn compaction_period(ms: Option<u64>) -> Result<Duration, ConfigError> {

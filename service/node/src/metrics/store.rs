@@ -29,7 +29,7 @@ pub(super) fn observe(registry: &mut Registry, service: &Service, counted: &Raft
         "disk_is_full" => gauge(raft.is_full()),
         /// Number of compactions of the state that did not complete since process start, usually for lack of disk space
         "disk_failed_compactions" => gauge(counted.failed_compactions()),
-        /// 1 from the raise to cluster level 5 until the older config history has been converted to its layout, otherwise 0
+        /// 1 after an upgrade until the config history has been converted to the current layout, otherwise 0
         "history_conversion_pending" => gauge(raft.read(|view| view.is_conversion_due()) == Ok(true)),
         /// 1 from an erasure until this node has removed the erased values from its files, otherwise 0
         "erase_pending" => gauge(raft.is_scrub_due()),

@@ -192,9 +192,7 @@ impl Service {
         let reason = error.denial_reason();
         let outcome = match &reason {
             Some(reason) => Outcome::Denied(reason),
-            None if matches!(error, ServiceError::OutcomeUnknown { .. } | ServiceError::Relayed) => {
-                Outcome::Unknown
-            }
+            None if matches!(error, ServiceError::OutcomeUnknown { .. }) => Outcome::Unknown,
             None => Outcome::Failed,
         };
         self.audit.record(request.action().1, &event(caller, request), outcome);

@@ -104,14 +104,6 @@ impl ClusterAdmin<'_> {
                 format!("node_id does not match this node's id {node_id}; get the id from GET /v1/cluster");
             return Err(ServiceError::Cluster(ClusterRefusal::WrongNode, detail));
         }
-        if data.keys().has_file()
-            && self.service.config.level_max < Level::HOLDS
-            && data.cluster_id().is_none()
-        {
-            let detail = "--encryption-key-file needs cluster level 5, and --max-cluster-level is below that, so the new \
-                          cluster would store plaintext; restart the node without one of them; nothing was changed";
-            return Err(ServiceError::Cluster(ClusterRefusal::MembersLackLevel, detail.to_owned()));
-        }
         // Without a cluster id, a retry would ask for another cluster.
         let replayable = cluster_id.is_some();
         let cluster_id = match (cluster_id, data.cluster_id()) {

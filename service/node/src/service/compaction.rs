@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::try_join_all;
 use holdfast_core::NamespaceName;
-use holdfast_core::domain::{Command, Compact, Compactor, Fault, HistoryCommand, Level, Success, Trim, View};
+use holdfast_core::domain::{Command, Compact, Compactor, Fault, HistoryCommand, Success, Trim, View};
 use holdfast_raft::{Pacer, StateReader};
 use holdfast_runtime::seeded_bugs::{SeededBug, active};
 
@@ -14,7 +14,7 @@ use super::{Result, Revised, Service, ServiceError};
 
 /// The most versions that one trim is planned for.
 pub(super) const ENTRY_VERSIONS: u64 = 200;
-/// Below level 4, a version has up to this many rows that count towards the size of an entry.
+/// A version has up to this many rows that count towards the size of an entry.
 const ROWS_PER_VERSION: u64 = 3;
 /// The shortest interval between rounds when space is short.
 const URGENT_PERIOD: Duration = Duration::from_secs(1);
@@ -78,9 +78,6 @@ impl Service {
                 );
                 due = None;
             }
-        }
-        if self.raft.cluster_level() < Level::HISTORY {
-            return Ok(compactor);
         }
         let (compactor, ()) = self.plan(compactor, move |compactor, view| compactor.begin(view, now)).await?;
         self.finish_round(compactor).await

@@ -44,7 +44,7 @@ impl Service {
         while self.is_converting()? && self.raft.check_room_for_copies().is_ok() {
             self.propose_own(&Propose::new(Command::History(HistoryCommand::Convert { rows }), None)).await?;
             if !self.raft.read(|view| view.is_conversion_due())? {
-                tracing::info!("converted the config history to the layout of cluster level 5");
+                tracing::info!("converted the config history to the current layout");
             }
             rows = CONVERT_ROWS_MAX.min(2 * rows);
             pacer.pause_fully(&self.raft).await;

@@ -151,8 +151,7 @@ impl Service {
             return Ok(Revised { value: part, revision });
         }
         if part.next.is_none() {
-            let Revised { value, revision } =
-                self.write_on_leader(caller, &Propose::new(command, None)).await?;
+            let Revised { value, revision } = self.on_leader(caller, &Propose::new(command, None)).await?;
             let Success::Erased(value) = value else { return Err(ServiceError::unexpected(&value)) };
             return Ok(Revised { value, revision });
         }

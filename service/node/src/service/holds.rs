@@ -104,11 +104,7 @@ impl Service {
             return Ok(());
         }
         let query = GetHolds(locks.iter().map(|info| info.lock.clone()).collect());
-        let holds = match self.call(caller, leader, &query).await {
-            // Such a leader has no holds.
-            Err(ServiceError::Unsupported) => return Ok(()),
-            read => read?.value,
-        };
+        let holds = self.call(caller, leader, &query).await?.value;
         for (info, hold) in locks.into_iter().zip(holds) {
             info.hold = hold.map(HoldAt::view);
         }
@@ -133,10 +129,6 @@ impl Operation for CloseLock {
 
     fn lane(&self) -> Lane {
         Lane::Write
-    }
-
-    fn level(&self) -> Level {
-        Level::HOLDS
     }
 
     async fn execute(&self, leader: &Service, requester: &Requester) -> Result<Self::Output> {

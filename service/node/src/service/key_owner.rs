@@ -59,15 +59,6 @@ impl Service {
         scope: [u8; 32],
         key: Option<OwnedKey>,
     ) -> Result<Option<OwnedKey>> {
-        let register = &RegisterKey { scope, key };
-        let attempt = move |executor| async move {
-            match self.call(caller, executor, register).await {
-                // The leader runs an earlier release.
-                Err(ServiceError::Unsupported) => Ok(key),
-                result => result,
-            }
-        };
-        let routed: BoxFuture<'_, _> = Box::pin(self.route(caller, register.effect(), attempt));
-        routed.await
+        self.on_leader(caller, &RegisterKey { scope, key }).await
     }
 }

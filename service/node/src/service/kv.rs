@@ -25,7 +25,7 @@ pub struct WriteOptions {
     pub replay: Option<ReplayKey>,
     /// If not empty, the key must be at one of these revisions. This replaces the command's precondition.
     pub one_of: Vec<Revision>,
-    /// The message for the history. Unless it is empty, it needs cluster level 2.
+    /// The message for the history.
     pub message: String,
 }
 

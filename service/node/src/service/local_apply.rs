@@ -35,10 +35,6 @@ impl Operation for ProposeForFollower {
         self.propose.lane()
     }
 
-    fn level(&self) -> Level {
-        self.propose.level()
-    }
-
     fn needs_preparation(&self, node: &Service) -> bool {
         self.propose.needs_preparation(node)
     }

@@ -3,8 +3,8 @@
 use holdfast_api::holds::HoldView;
 use holdfast_core::access::{Need, Requester, Resource, Verb};
 use holdfast_core::domain::{
-    ClaimRef, ClaimState, Command, ElectionValueView, Level, LockCommand, LockRef, LockSetState, LockView,
-    Page, Proclaim, Rejection, ReplayKey, Success,
+    ClaimRef, ClaimState, Command, ElectionValueView, LockCommand, LockRef, LockSetState, LockView, Page,
+    Proclaim, Rejection, ReplayKey, Success,
 };
 use holdfast_core::{ClaimId, FencingToken, LockName, NamespaceName, Revision, SessionId, limits};
 use serde::{Deserialize, Serialize};
@@ -29,11 +29,6 @@ impl Service {
 
     /// Keeps the lock of a held claim from other claims until some time after its grant.
     pub async fn hold_lock(&self, caller: &Caller, claim: ClaimRef, min_hold_ms: u64) -> Result<Revision> {
-        // Below that level the hold is a lock delay, which nothing can lift.
-        if limits::LOCK_DELAY_MS_MAX < min_hold_ms {
-            let supported = Box::pin(self.raft.require_level(Level::HOLDS)).await;
-            supported.map_err(|why| ServiceError::of_proposal(why.into(), false))?;
-        }
         Ok(self.write(caller, Propose::new(Command::HoldLock { claim, min_hold_ms }, None)).await?.revision)
     }
 

@@ -72,7 +72,7 @@ pub use self::browse::{
     BrowseConfig, BrowseLocks, BrowseSessions, ClaimEvent, ContendedLocks, InspectLock, InspectSession,
     LockDetails, LockFilter, RecentEvents, SessionSummary,
 };
-pub use self::caller::{Caller, Relay, RelayTarget};
+pub use self::caller::Caller;
 pub use self::cluster::{AsJson, ClusterAdmin, MemberChange};
 pub use self::config_releases::{
     ConfigState, Delivery, GetRelease, GetReleaseStatus, ListReleases, REPORT_WAIT_MS_MAX, RolloutSettings,

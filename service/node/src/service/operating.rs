@@ -50,7 +50,6 @@ impl Service {
     /// made on that ground.
     pub(super) async fn apply_committed_for_copy(&self, caller: &Caller) -> Result<()> {
         match self.apply_committed(caller).await {
-            // A leader of an older release lacks the operation, but none of them is ever retired.
             Err(error) if error.is_retired() => {
                 self.wait_applied(self.on_leader(caller, &CopyIndex).await?).await
             }
@@ -97,10 +96,6 @@ impl Operation for Operate {
 
     fn lane(&self) -> Lane {
         Lane::Admin
-    }
-
-    fn level(&self) -> Level {
-        Level::HOLDS
     }
 
     async fn execute(&self, leader: &Service, requester: &Requester) -> Result<Self::Output> {

@@ -98,11 +98,6 @@ impl Service {
         let binding = || Some(policy.granted_by(requester.principal()?, &need)?.to_owned());
         Ok(self.revised(authorize(&policy, &requester, std::slice::from_ref(&need)).map(|()| binding())))
     }
-
-    /// Returns whether the cluster level allows policy records and session owners.
-    pub(crate) fn is_policy_ready(&self) -> bool {
-        self.raft.cluster_level() >= Level::ACCESS
-    }
 }
 
 impl AccessAdmin<'_> {

@@ -427,16 +427,8 @@ impl Service {
 
     /// Returns a revision that includes every write that was acknowledged before this call.
     pub(super) fn confirmed_revision<'a>(&'a self, caller: &'a Caller) -> BoxFuture<'a, Result<Revision>> {
-        let confirmed = self.route(caller, Effect::ReadOnly, move |executor| async move {
-            match (self.call(caller, executor, &ReadIndex).await, executor, &caller.relay) {
-                (Err(ServiceError::Unsupported), Executor::Remote { node, .. }, Some(relay)) => {
-                    relay.revision(&self.relay_target(node)).await
-                }
-                (position, ..) => Ok(position?.revision),
-            }
-        });
         Box::pin(async move {
-            let confirmed = confirmed.await;
+            let confirmed = self.on_leader(caller, &ReadIndex).await.map(|position| position.revision);
             // This node serves the request that needs the revision.
             *caller.server() = None;
             confirmed

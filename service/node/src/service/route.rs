@@ -26,7 +26,7 @@ use tokio::time::Instant;
 use crate::error::REMOVED;
 use crate::service::forward::{NO_RESPONSE, Operation, Ping};
 use crate::service::leadership::leadership;
-use crate::service::{Caller, RelayTarget, Result, Service, ServiceError};
+use crate::service::{Caller, Result, Service, ServiceError};
 
 /// How long a request waits for a leader: longer than an election, and shorter than a client's timeout.
 const LEADER_TIMEOUT: Duration = Duration::from_millis(5_000);
@@ -87,7 +87,7 @@ fn is_permanent(error: &ServiceError) -> bool {
     if let ServiceError::Rejected(rejection) = error {
         return matches!(**rejection, Rejection::ClaimEnded { .. } | Rejection::SessionExpired { .. });
     }
-    matches!(error, ServiceError::RejectedUnderKey(_) | ServiceError::WaitTimeout | ServiceError::Relayed)
+    matches!(error, ServiceError::RejectedUnderKey(_) | ServiceError::WaitTimeout)
 }
 
 /// Returns why a state has ended a request.
@@ -160,18 +160,13 @@ impl Service {
             *caller.server() = None;
             let result = if let Some(leader) = now.leading {
                 self.until_isolated(effect, pin!(attempt(Executor::Local(leader)))).await
-            } else if caller.is_relayed {
-                // The node that relayed the request retries it. Passing it on from here could form a loop.
-                Err(ServiceError::not_leading())
             } else {
-                let repeats = lost_response.is_some();
                 // Boxed, so that a request on the leader needs no memory for this case.
-                Box::pin(self.attempt_remote(caller, effect, &now, &mut may_use_gossip, repeats, &attempt))
-                    .await
+                Box::pin(self.attempt_remote(effect, &now, &mut may_use_gossip, &attempt)).await
             };
 
             let error = match result {
-                Err(error) if !caller.is_relayed => self.naming_slow_disk(error),
+                Err(error) => self.naming_slow_disk(error),
                 result => return result,
             };
 
@@ -193,9 +188,7 @@ impl Service {
                     return Err(lost_response.unwrap_or(error));
                 }
                 lost_response = Some(ServiceError::unknown(detail, true));
-                // A leader of an older release accepts no term, so an attempt sent to it may execute in any later one.
-                pending_until =
-                    pending_until.max(if self.forwarder.is_bound_to(term) { term } else { u64::MAX });
+                pending_until = pending_until.max(term);
                 REPLAY_TIMEOUT
             } else if lost_response.is_some() && error.is_lack_of_capacity() {
                 REPLAY_TIMEOUT
@@ -289,11 +282,9 @@ impl Service {
     /// Runs an attempt with another node as the leader, for as long as a response can be expected.
     async fn attempt_remote<T, Fut: Future<Output = Result<T>>>(
         &self,
-        caller: &Caller,
         effect: Effect,
         status: &Status,
         may_use_gossip: &mut bool,
-        repeats: bool,
         attempt: &impl Fn(Executor) -> Fut,
     ) -> Result<T> {
         let (node, gossiped_term) = self.find_leader(status, may_use_gossip).await?;
@@ -301,24 +292,7 @@ impl Service {
         let replicates = gossiped_term.is_none();
         let until = if let Effect::WaitsUntil(until) = effect { Some(until) } else { None };
 
-        let attempt = pin!(async {
-            match attempt(Executor::Remote { node, term, replicates }).await {
-                Err(ServiceError::Unsupported) => {
-                    let relay = caller.relay.as_ref().ok_or(ServiceError::Unsupported)?;
-                    let wait = until.map(|until| until.saturating_duration_since(Instant::now()));
-                    if wait.is_some() {
-                        caller.permit.begin_wait();
-                    }
-                    let mut error = relay.send(&self.relay_target(node), wait, repeats).await;
-                    if let ServiceError::OutcomeUnknown { replayable, .. } = &mut error {
-                        *replayable |= effect != Effect::Once;
-                    }
-                    Err(error)
-                }
-                result => result,
-            }
-        });
-
+        let attempt = pin!(attempt(Executor::Remote { node, term, replicates }));
         let deposed = async {
             self.leader_replaced(term).await;
             if effect == Effect::Once {
@@ -373,9 +347,7 @@ impl Service {
     async fn confirms_leadership(&self, node: NodeId, term: u64) -> bool {
         tokio::select! {
             biased;
-            (result, _) = self.forward(node, term, &Ping, &Requester::ANONYMOUS, None) => {
-                matches!(result, Ok(()) | Err(ServiceError::Unsupported))
-            }
+            (result, _) = self.forward(node, term, &Ping, &Requester::ANONYMOUS, None) => result.is_ok(),
             () = self.leader_replaced(term) => false,
             () = tokio::time::sleep(PING_TIMEOUT) => false,
         }
@@ -384,13 +356,5 @@ impl Service {
     /// Returns the address that a member advertises to clients.
     pub fn api_address(&self, member: NodeId) -> Option<String> {
         self.raft.status().membership.members.get(&member).map(|member| member.api.clone())
-    }
-
-    /// Returns the API addresses of a member: where gossip last saw it, and then its name.
-    pub(super) fn relay_target(&self, to: NodeId) -> RelayTarget {
-        let api = self.api_address(to);
-        let seen_at = api.as_ref().and_then(|api| self.peers.address_book().borrow().find(to, api));
-        let addresses = seen_at.map(|address| address.to_string()).into_iter().chain(api).collect();
-        RelayTarget { from: self.node_id, to, addresses }
     }
 }

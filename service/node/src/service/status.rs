@@ -142,7 +142,7 @@ impl Service {
             certificate_fingerprint: certificate.fingerprint,
             certificate_expires_at: u64::try_from(certificate.not_after.as_second()).unwrap_or(0),
             ca_fingerprints: tls.authorities().into_iter().map(|ca| ca.fingerprint).collect(),
-            policy_ready: self.is_policy_ready(),
+            policy_ready: self.raft.is_founded(),
             kubernetes,
         })
     }

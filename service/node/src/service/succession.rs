@@ -186,7 +186,7 @@ impl BackupReader<'_> {
         Ok(self.service.revised(self.service.succession_view()))
     }
 
-    /// Names the cluster's successor. A standby passes that on to its primary, which must be retired.
+    /// Names the cluster's successor.
     pub async fn hand_over(self, request: &HandoverRequest) -> Result<Revised<SuccessionView>> {
         let Self { service, caller } = self;
         let mut successor = checked_successor(&request.successor)?;
@@ -204,12 +204,6 @@ impl BackupReader<'_> {
         let resource = format!("clusters/{}", request.successor.cluster_id);
         let access = AccessRequest::Privileged { need: operation.need(), action, resource };
         let audited = service.authorize(caller, access).await?;
-        if request.force {
-            return audited.finish(Box::pin(service.admit_forced_copy(request, self.is_admin())).await);
-        }
-        if service.raft.is_standby() && !request.retire {
-            return audited.finish(Box::pin(service.relay_handover(request)).await);
-        }
         let done = service.on_leader(caller, &operation).await;
         audited.finish(done.map(|Revised { value: AsJson(value), revision }| Revised { value, revision }))
     }
@@ -250,13 +244,8 @@ impl Succeed {
         }
     }
 
-    /// Checks that a handover has its level and a quorum, and that no other node is the successor.
+    /// Checks that a handover has a quorum, and that no other node is the successor.
     async fn rehearse(&self, leader: &Service, successor: &Successor) -> Result<()> {
-        leader
-            .raft
-            .require_level(self.level())
-            .await
-            .map_err(|why| ServiceError::of_proposal(why.into(), false))?;
         leader.raft.confirm_even_if_retired().await?;
         match leader.lineage().succession.successor.as_ref().filter(|named| named.node != successor.node) {
             Some(named) => {
@@ -277,10 +266,6 @@ impl Operation for Succeed {
 
     fn lane(&self) -> Lane {
         Lane::Admin
-    }
-
-    fn level(&self) -> Level {
-        Level::SUCCESSION
     }
 
     async fn execute(&self, leader: &Service, requester: &Requester) -> Result<Self::Output> {

@@ -5,8 +5,7 @@ use std::time::Duration;
 
 use holdfast_api::client::ClientError;
 use holdfast_api::succession::{
-    ContactView, HandoverRequest, JoinRequest, SuccessionView, SuccessorView, SwitchoverRequest,
-    SwitchoverView,
+    HandoverRequest, JoinRequest, SuccessionView, SuccessorView, SwitchoverRequest, SwitchoverView,
 };
 use holdfast_api::terminal::printable;
 use holdfast_api::{Applied, ErrorCode};
@@ -263,60 +262,6 @@ impl Service {
             return Err(ServiceError::unknown(detail, true));
         }
         self.check_has_no_successor()
-    }
-
-    /// Passes the handover to a promoted copy on to the primary, with this standby's own token.
-    pub(super) async fn relay_handover(&self, request: &HandoverRequest) -> Result<Revised<SuccessionView>> {
-        // Two standbys that name each other would otherwise pass it back and forth.
-        let busy = |_| ServiceError::no_leader("this standby is in a switch; nothing was changed");
-        let _only_one = self.following.switching.try_lock().map_err(busy)?;
-        let primary = standby::primary_client(self, self.primary_config()?).map_err(refused)?;
-        let handed_over = primary.hand_over(request).await.map_err(|error| {
-            if let ClientError::Problem(problem) = &error
-                && problem.code() == ErrorCode::MembershipChanged
-            {
-                return ServiceError::Cluster(
-                    ClusterRefusal::MembershipChanged(None),
-                    printable(&problem.detail),
-                );
-            }
-            ServiceError::unknown(
-                format!("this standby has passed the request on: {}", printable(&error.to_string())),
-                true,
-            )
-        })?;
-        Ok(self.revised(handed_over.value))
-    }
-
-    /// Runs the checks of a forced switch for a copy of this standby, and remembers that copy.
-    pub(super) async fn admit_forced_copy(
-        &self,
-        request: &HandoverRequest,
-        is_admin: bool,
-    ) -> Result<Revised<SuccessionView>> {
-        let _only_one = self.following.switching.lock().await;
-        if !self.raft.is_standby() {
-            return Err(refused("this node is a member of a cluster, not a standby"));
-        }
-        self.check_cluster_id(&request.cluster_id)?;
-        let mut checks = Checks::new(&request.ignore);
-        checks.has_no_rival(self, self.primary_config()?).await;
-        checks.finish().map_err(refused)?;
-        let appending = self.following.appending.lock().await;
-        // A handover may have made it a member meanwhile.
-        if !self.raft.is_standby() {
-            return Err(refused("this standby has taken over"));
-        }
-        let mut view = self.succession_view();
-        if !request.dry_run {
-            standby::note_promotion(self, &appending).await.map_err(refused)?;
-            let contact = standby::contact_of_primary(self).await;
-            let primary = view.primary.insert(ContactView::default());
-            primary.ca = contact.ca;
-            primary.tls_name = contact.tls_name;
-            primary.secret = contact.secret.filter(|_| is_admin);
-        }
-        Ok(self.revised(view))
     }
 
     /// Makes this standby a node that waits to be added to the cluster that it follows. It keeps its log and its state.

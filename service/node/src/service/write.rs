@@ -2,20 +2,19 @@
 
 use std::time::Duration;
 
-use futures_util::future::BoxFuture;
 use holdfast_core::Revision;
 use holdfast_core::access::{Actor, Requester};
 use holdfast_core::domain::{
-    Command, DeleteConfig, EtcdCommand, Guard, HistoryCommand, Level, LockCommand, LockRef, Precondition,
-    PutConfig, Rejection, ReplayKey, RollbackConfig, Success, TxnOp,
+    Command, DeleteConfig, EtcdCommand, Guard, HistoryCommand, LockCommand, LockRef, Precondition, PutConfig,
+    Rejection, ReplayKey, RollbackConfig, Success, TxnOp,
 };
 use holdfast_runtime::seeded_bugs::{self, SeededBug};
 use serde::{Deserialize, Serialize};
 
 use crate::service::forward::{Lane, Operation};
 use crate::service::request::AccessRequest;
-use crate::service::route::{Effect, Executor};
-use crate::service::{Caller, ClusterRefusal, Result, Revised, Service, ServiceError};
+use crate::service::route::Effect;
+use crate::service::{Caller, Result, Revised, Service, ServiceError};
 
 /// How long a claim of a lock that has waiters may wait to share its commit with another proposal.
 pub(super) const QUEUED_CLAIM_DELAY_MAX: Duration = Duration::from_millis(2);
@@ -94,12 +93,8 @@ impl Operation for Propose {
         if is_release(&self.command) { Lane::Release } else { Lane::Write }
     }
 
-    fn level(&self) -> Level {
-        self.command.level()
-    }
-
     fn needs_preparation(&self, node: &Service) -> bool {
-        node.raft.cluster_level() < self.command.level()
+        !node.raft.has_level_for(&self.command)
             || matches!(self.command, Command::History(HistoryCommand::Release(_)))
             || node.may_have_schema(&self.command) != Ok(false)
     }
@@ -121,33 +116,7 @@ impl Service {
     /// Authorizes a write, and executes it on the leader.
     pub(super) async fn write(&self, caller: &Caller, write: Propose) -> Result<Revised<Success>> {
         let audited = self.authorize(caller, AccessRequest::Write(&write.command)).await?;
-        audited.finish(self.write_on_leader(caller, &write).await)
-    }
-
-    /// Executes an authorized write on the leader. One that needs a higher cluster level is never relayed to a leader of
-    /// the first release, which could execute it without its message.
-    pub(super) fn write_on_leader<'a>(
-        &'a self,
-        caller: &'a Caller,
-        write: &'a Propose,
-    ) -> BoxFuture<'a, Result<Revised<Success>>> {
-        let Level(level) = write.command.level();
-        if level == Level::FIRST.0 {
-            return self.on_leader(caller, write);
-        }
-        Box::pin(self.route(caller, write.effect(), move |executor| async move {
-            match (self.call(caller, executor, write).await, executor) {
-                (Err(ServiceError::Unsupported), Executor::Remote { node, .. }) => {
-                    let status = self.raft.status();
-                    let name = status.membership.members.get(&node).map_or("the leader", |member| &member.name);
-                    let detail = format!(
-                        "every member must support cluster level {level}, but {name} ({node}) does not; nothing was changed"
-                    );
-                    Err(ServiceError::Cluster(ClusterRefusal::MembersLackLevel, detail))
-                }
-                (result, _) => result,
-            }
-        }))
+        audited.finish(self.on_leader(caller, &write).await)
     }
 
     /// Proposes a command of this node itself, once.
@@ -170,14 +139,12 @@ impl Service {
             self.raft.announce_next_commit();
         }
 
-        // In mode `permissive`, writes must work beside members that do not support the policy yet.
-        let has_level = self.is_policy_ready();
         let writes_keys = command.written_namespace().is_some()
             || matches!(&command, Command::Tree(tree) if tree.ops().next().is_some());
-        if has_level && requester.actor == Actor::AdminToken && writes_keys {
+        if requester.actor == Actor::AdminToken && writes_keys {
             // The admin token needs no check, but the history names it, and it passes ACLs.
             command = Command::As { requester: requester.clone(), command: Box::new(command) };
-        } else if has_level || requester.is_enforced {
+        } else {
             command = command.on_behalf_of(requester);
         }
 

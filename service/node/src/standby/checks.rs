@@ -39,9 +39,6 @@ impl<'a> Checks<'a> {
         checks.add("keys", lacks_key.then(|| why.to_owned()));
 
         checks.add("space", service.data.space().is_low.then(|| Problem::disk_full().detail));
-        let why =
-            "a switch needs cluster level 6, which the --max-cluster-level of this standby does not allow";
-        checks.add("level", (service.config.level_max < Level::SUCCESSION).then(|| why.to_owned()));
 
         let taken = MemberListeners::bind(&service.config).err();
         checks.add("ports", taken.map(|error| format!("{error} (--{})", error.field)));
@@ -192,7 +189,7 @@ fn doubt_about_rights(service: &Service, config: &StandbyConfig) -> Option<&'sta
              stopped, or put its admin token into that file",
         ),
         None => config.has_token.then_some(
-            "the primary has not recorded this standby, as it does from cluster level 6 on, so only a token can retire it when it \
+            "the primary has not recorded this standby, so only a token can retire it when it \
              returns; keep it stopped, or keep the --standby-* flags of this node, with the token of an administrator",
         ),
     }
@@ -200,9 +197,6 @@ fn doubt_about_rights(service: &Service, config: &StandbyConfig) -> Option<&'sta
 
 fn describe_refusal(error: &ClientError) -> String {
     match error {
-        _ if error.is_unsupported() => {
-            "the primary is older than 0.4.0; upgrade it, or use `holdfast standby promote`".to_owned()
-        }
         ClientError::Problem(problem) if matches!(problem.status(), 401 | 403) => {
             "the token in --standby-token-file may not retire the primary; give it the role admin, or run \
              `holdfast cluster retire` first"

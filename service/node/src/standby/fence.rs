@@ -138,7 +138,7 @@ impl Fence<'_> {
                         value.successor_api.into_iter().for_each(|api| self.add_rival(api));
                         (None, SETTLED_PAUSE)
                     }
-                    // A node of 0.3.0 lacks the route.
+                    // A primary that was lost before an upgrade may lack the route. It must still stop granting locks.
                     Err(error) if is_rejection(&error) => (Some(self.old.cluster_id.clone()), SETTLED_PAUSE),
                     Err(_) => break,
                 };
@@ -159,7 +159,7 @@ impl Fence<'_> {
                     self.note_retired(cluster_id);
                     return self.report(endpoint, None);
                 }
-                // The address leads to another cluster of 0.3.0.
+                // The address leads to another cluster.
                 Err(Some(error)) if error.code() == Some(ErrorCode::InvalidField) => REJECTED_PAUSE,
                 Err(Some(error)) => {
                     if unretired.borrow().is_some() {

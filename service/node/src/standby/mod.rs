@@ -39,7 +39,7 @@ pub(crate) use self::primary::{
 use self::problem::Problem;
 pub(crate) use self::start_over::{follow_successor, is_replaced_member, log_start_over};
 use self::takeover::was_promoted;
-pub(crate) use self::takeover::{become_member, note_promotion, take_over};
+pub(crate) use self::takeover::{become_member, take_over};
 
 /// The progress of a standby.
 pub(crate) struct Following {

@@ -14,7 +14,7 @@ use jiff::Timestamp;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::start_over::{self, Inheritance};
-use super::{Problem, primary, takeover, was_promoted};
+use super::{Problem, primary, takeover};
 use crate::auth::secret_digest;
 use crate::config::StandbyConfig;
 use crate::service::Service;
@@ -128,7 +128,6 @@ impl Follower {
     async fn note_denial(&mut self) {
         if !self.marker.was_denied {
             self.marker.was_denied = true;
-            self.marker.was_promoted = was_promoted(&self.service);
             self.marker.was_denied = self.store_marker().await;
         }
     }
@@ -170,7 +169,6 @@ impl Follower {
                 }
                 Followed::Diverged => {
                     self.marker.has_diverged = true;
-                    self.marker.was_promoted = was_promoted(&self.service);
                     self.store_marker().await;
                     return Err(Problem::diverged());
                 }

@@ -31,9 +31,6 @@ impl Problem {
 
     pub(super) fn of_request(error: &ClientError) -> Self {
         match error {
-            _ if error.is_unsupported() => {
-                Self::new("primary-too-old", "it does not serve standbys; upgrade it to 0.3.0 or later")
-            }
             ClientError::Problem(problem) if matches!(problem.status(), 401 | 403) => Self::new(
                 Self::DENIED,
                 format_args!("{error}; the token in --standby-token-file needs the role backup"),

@@ -69,17 +69,7 @@ pub(crate) async fn take_over(
     finish(service, listeners).await
 }
 
-/// Durably records that a copy of this standby becomes a cluster by force.
-pub(crate) async fn note_promotion(service: &Service, _: &Appending) -> Result<(), Problem> {
-    let data = Arc::clone(&service.data);
-    let note = move || {
-        let marker = StandbyMarker { was_promoted: true, ..data.standby_marker().unwrap_or_default() };
-        data.store_standby_marker(marker)
-    };
-    tokio::task::spawn_blocking(note).await.map_err(failed)?.map_err(failed)
-}
-
-/// Returns whether such a copy may serve. Blocks briefly.
+/// Returns whether the marker says that a copy of this standby became a cluster by force, which may still serve. Blocks briefly.
 pub(super) fn was_promoted(service: &Service) -> bool {
     service.data.standby_marker().is_ok_and(|marker| marker.was_promoted)
 }

@@ -56,7 +56,15 @@ impl MemoryStore {
     /// Applies a command at a fixed log time.
     pub(super) fn run(&self, command: Command) -> Vec<Event> {
         let leader = LeaderId { term: Term(1), node: NodeId::new(1).unwrap() };
-        self.apply(leader, &Proposal { level: Level::ETCD, time: LogTime::from_ms(1), replay: None, command })
+        self.apply(
+            leader,
+            &Proposal {
+                level: holdfast_core::domain::FLOOR,
+                time: LogTime::from_ms(1),
+                replay: None,
+                command,
+            },
+        )
     }
 
     pub(super) fn revision(&self) -> Revision {

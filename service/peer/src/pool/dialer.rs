@@ -1,6 +1,5 @@
 //! Makes connections to one peer: chooses the address and the transport, and performs the handshake.
 
-use std::collections::HashSet;
 use std::future::ready;
 use std::io;
 use std::net::SocketAddr;
@@ -9,7 +8,6 @@ use std::time::Duration;
 
 use holdfast_runtime::tls::{Stream, Tls};
 use holdfast_types::NodeId;
-use parking_lot::MutexGuard;
 use tokio_util::sync::CancellationToken;
 
 use crate::address_book::{AddressBook, AddressSource};
@@ -20,6 +18,7 @@ use crate::metrics::PeerMetrics;
 use crate::pool::{DialError, PoolShared};
 use crate::proof::PeerKeys;
 use crate::stream::{self, PeerStream};
+use crate::version;
 
 /// A connection after its handshake, and its remote address.
 type Established = (FramedStream<PeerStream>, SocketAddr);
@@ -51,6 +50,9 @@ impl Dialer {
                     }
                     DialError::Unauthenticated { .. } => {
                         self.shared.metrics.count_rejection_sent(RejectionReason::WrongKey);
+                    }
+                    DialError::TooOld { .. } => {
+                        self.shared.metrics.count_rejection_sent(RejectionReason::UnsupportedVersion);
                     }
                     DialError::Unreachable { .. }
                     | DialError::Tls { .. }
@@ -111,30 +113,15 @@ impl Dialer {
         if tls.is_none_or(|tls| tls.mode().is_enforced()) {
             return attempt(tls).await;
         }
-        // Older versions log a warning for each TLS handshake. A rejected dial is repeated every
-        // second, so TLS is skipped for as long as the rejection lasts.
-        let was_rejected = self.rejected_in_plaintext().contains(address);
-        if was_rejected {
-            if let Err(rejected @ DialError::Refused { .. }) = attempt(None).await {
-                return Err(rejected);
-            }
-            self.rejected_in_plaintext().remove(address);
-        }
         let cause = match attempt(tls).await {
             Err(DialError::Tls { cause, .. }) => cause,
             result => return result,
         };
         let result = attempt(None).await;
-        if let Err(DialError::Refused { .. }) = result {
-            self.rejected_in_plaintext().insert(Arc::clone(address));
-        } else if result.is_ok() && is_tls_error(&cause) {
+        if result.is_ok() && is_tls_error(&cause) {
             tracing::warn!(peer = %self.peer, %address, %cause, "TLS handshake failed; connected without TLS");
         }
         result
-    }
-
-    fn rejected_in_plaintext(&self) -> MutexGuard<'_, HashSet<Arc<str>>> {
-        self.shared.rejected_in_plaintext.lock()
     }
 
     async fn connect_with(
@@ -203,7 +190,9 @@ impl Dialer {
             HandshakeError::TimedOut => DialError::Silent { address: address() },
             HandshakeError::Unauthenticated => DialError::Unauthenticated { address: address() },
         })?;
+        let checked = version::check_peer(&software);
         self.shared.software().insert(self.peer, software);
+        checked.map_err(|cause| DialError::TooOld { address: address(), cause })?;
         Ok((link, at))
     }
 

@@ -2,7 +2,7 @@
 
 mod dialer;
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::io;
 use std::net::SocketAddr;
 use std::num::NonZeroU64;
@@ -28,6 +28,7 @@ use crate::proof::PeerKeys;
 use crate::rpc_channel::{CallError, PendingCall, RpcChannel};
 use crate::stream;
 use crate::transfer::{self, RateLimiter, SendOptions, SourceFile, TransferError};
+use crate::version::PeerTooOld;
 pub(super) use dialer::Dialer;
 
 /// Time within which the listener of a dead process drops a connection that it accepted.
@@ -71,6 +72,9 @@ pub enum DialError {
     /// The remote side speaks the protocol but did not prove the peer key.
     #[error("rejected {address}: it failed to authenticate with the peer key")]
     Unauthenticated { address: Arc<str> },
+    /// The peer's release cannot run beside this one.
+    #[error("rejected {address}: it {cause}")]
+    TooOld { address: Arc<str>, cause: PeerTooOld },
 }
 
 impl DialError {
@@ -83,6 +87,7 @@ impl DialError {
             | Self::Handshake { .. }
             | Self::Silent { .. }
             | Self::Unauthenticated { .. } => true,
+            Self::TooOld { .. } => false,
             Self::Refused { rejection, .. } => match rejection {
                 HandshakeRejection::WrongNode { .. }
                 | HandshakeRejection::WrongCluster { .. }
@@ -114,8 +119,6 @@ struct PoolShared {
     address_book: watch::Sender<AddressBook>,
     /// The software version of each peer at the last handshake.
     software: Mutex<HashMap<NodeId, String>>,
-    /// The addresses at which the last dial was rejected after a fallback to plaintext.
-    rejected_in_plaintext: Mutex<HashSet<Arc<str>>>,
     /// Cancelled once a peer reports that this node was removed from the cluster.
     removed: CancellationToken,
     /// Shared by all file transfers.
@@ -133,7 +136,6 @@ impl PeerPool {
             cluster_id: OnceLock::new(),
             address_book: watch::Sender::default(),
             software: Mutex::default(),
-            rejected_in_plaintext: Mutex::default(),
             removed: CancellationToken::new(),
             rate_limiter: OnceLock::new(),
             metrics,

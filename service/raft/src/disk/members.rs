@@ -77,8 +77,7 @@ impl CopiesBlocked {
 
 #[derive(Debug)]
 struct MemberSpace {
-    /// `None` for an earlier release.
-    report: Option<SpaceReport>,
+    report: SpaceReport,
     limits: Limits,
     reported_at: Instant,
     /// The last time at which it had space, all entries, or more of them than before.
@@ -125,8 +124,8 @@ impl Handle {
         else {
             return;
         };
-        let report: Option<SpaceReport> = decode_response(&response).ok();
-        let limits = report.map_or(Limits::NONE, |report| {
+        let Ok(report) = decode_response::<SpaceReport>(&response) else { return };
+        let limits = {
             let log = self.inner.log.db();
             let sizes = log.sizes();
             let lacked = VALUE_COPIES
@@ -140,13 +139,11 @@ impl Handle {
                 deletes: limit(report.deletes),
                 session_ends: limit(session_ends),
             }
-        });
+        };
         let now = Instant::now();
         let members = &mut disks.members.lock().members;
         let is_stuck = |before: &&MemberSpace| {
-            report.zip(before.report).is_some_and(|(report, before)| {
-                report.data == 0 && report.flushed == before.flushed && Some(report.flushed) < applied
-            })
+            report.data == 0 && report.flushed == before.report.flushed && Some(report.flushed) < applied
         };
         let advanced_at = members.get(&node).filter(is_stuck).map_or(now, |before| before.advanced_at);
         members.insert(node, MemberSpace { report, limits, reported_at: now, advanced_at });
@@ -185,7 +182,7 @@ impl Handle {
         let others = status.membership.members.keys().filter(|node| **node != status.node);
         others
             .filter_map(|node| match spaces.members.get(node) {
-                Some(member) => member.report.filter(|_| member.reported_at.elapsed() < ABSENCE_MAX),
+                Some(member) => (member.reported_at.elapsed() < ABSENCE_MAX).then_some(member.report),
                 None => (spaces.started_at.elapsed() < ABSENCE_MAX)
                     .then(|| SpaceReport { flushed: purged, ..SpaceReport::default() }),
             })
@@ -205,7 +202,7 @@ impl Handle {
         for (node, member) in &status.membership.members {
             let recent =
                 spaces.members.get(node).filter(|space| space.reported_at.elapsed() < REPORT_AGE_MAX);
-            let report = if *node == status.node { Some(own) } else { recent.and_then(|space| space.report) };
+            let report = if *node == status.node { Some(own) } else { recent.map(|space| space.report) };
             let report = report.ok_or_else(|| CopiesBlocked::Absent { member: member.name.clone() })?;
             if report.data < needed {
                 return Err(CopiesBlocked::Full { member: member.name.clone(), needed });
@@ -239,7 +236,7 @@ impl Handle {
     pub(super) fn stuck_member(&self) -> Option<SpaceReport> {
         let spaces = self.inner.disks.members.lock();
         let stuck = spaces.members.values().filter(|member| member.is_stuck());
-        stuck.filter_map(|member| member.report).max_by_key(|report| report.snapshot)
+        stuck.map(|member| member.report).max_by_key(|report| report.snapshot)
     }
 }
 

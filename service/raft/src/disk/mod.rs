@@ -45,7 +45,7 @@ pub(super) const FULL_BACKOFF: Duration = Duration::from_secs(1);
 pub struct DiskReport {
     /// Whether it has free space for more data.
     pub has_space: bool,
-    /// The log sync latency: the time that the next sync may take. Earlier releases report `None` after too few syncs.
+    /// The log sync latency: the time that the next sync may take.
     pub sync: Option<Duration>,
 }
 

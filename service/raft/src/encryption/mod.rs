@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use holdfast_core::domain::{Command, KeyFingerprint, Level};
+use holdfast_core::domain::{Command, KeyFingerprint};
 use holdfast_core::{Member, NodeId};
 use holdfast_runtime::scheduling::next_tick;
 use holdfast_storage::encryption::join_keys;
@@ -28,6 +28,7 @@ pub(crate) use self::report::KIND_KEYS;
 use self::report::KeyPoll;
 pub use self::report::KeyReport;
 pub use self::status::{EncryptionStatus, MemberEncryption, MemberKeyState};
+use crate::membership::level::level_of;
 use crate::{Handle, MembershipError, ProposeError};
 
 /// The interval at which a node compares its keys with the cluster's.
@@ -85,7 +86,7 @@ impl Handle {
             return self.inner.data.keys().first();
         }
         // A new member can begin with the state of a predecessor, whose key it does not need.
-        if self.cluster_level() < Level::HOLDS || self.lineage().cluster_id != self.inner.data.cluster_id() {
+        if self.lineage().cluster_id != self.inner.data.cluster_id() {
             return None;
         }
         // A failed read stops the node.
@@ -139,7 +140,6 @@ impl Handle {
     async fn change_key(&self, key: KeyFingerprint) -> Result<(), KeyChangeError> {
         // Checked without the lock first, so that a blocked change does not hold up new members.
         self.check_members_for_key(key).await?;
-        self.require_level(Level::HOLDS).await.map_err(|why| KeyChangeError::Blocked(why.to_string()))?;
 
         let leader = self.status().leading.ok_or(ProposeError::NotLeading)?;
         let guard = self.exclude_new_members().await?;
@@ -149,7 +149,7 @@ impl Handle {
             return Ok(());
         }
         let command = Command::SetEncryptionKey { fingerprint: key };
-        self.write_excluding(guard, leader, Level::HOLDS, command).await?;
+        self.write_excluding(guard, leader, level_of(&command), command).await?;
         tracing::info!(%key, "changed the cluster's encryption key");
         self.inner.encryption.changes.send_replace(Some(KeyChange { previous, key }));
         Ok(())

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::{BufMut as _, Bytes};
 use futures_util::future::join_all;
 use holdfast_core::NodeId;
-use holdfast_core::domain::{KeyFingerprint, Level};
+use holdfast_core::domain::KeyFingerprint;
 use holdfast_peer::{CallChannel, Peer};
 use holdfast_storage::record::RecordKind;
 use tokio::time::Instant;
@@ -127,11 +127,6 @@ impl Handle {
         let report = self.key_report();
         if !report.awaits_change() {
             return report;
-        }
-        if self.cluster_level() < Level::HOLDS {
-            let activity =
-                "cluster level 5; see `holdfast cluster status` and --max-cluster-level".to_owned();
-            return KeyReport { activity, ..report };
         }
         let state = self.inner.state.current();
         let growth = tokio::task::spawn_blocking(move || state.growth_by_encryption()).await.unwrap_or(0);

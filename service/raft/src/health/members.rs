@@ -89,8 +89,8 @@ pub(super) struct PolledMember {
     is_reachable: bool,
     pub(super) stall: Option<(String, String)>,
     disk: Option<DiskReport>,
-    /// The TLS error of the last call.
-    tls_error: Option<String>,
+    /// The cause and the description, if the handshake of the last call failed.
+    handshake_failure: Option<(&'static str, String)>,
     clock: ClockComparison,
 }
 
@@ -144,18 +144,14 @@ impl MemberReports {
 
     pub(super) fn problems(&self) -> impl Iterator<Item = HealthProblem> {
         self.0.iter().flat_map(|(node, member)| {
-            let certificate = member.tls_error.as_ref().map(|error| {
-                let detail = format!(
-                    "fails the TLS handshake with this node: {error}; check the certificates, CAs and clocks of both"
-                );
-                ("certificate".to_owned(), detail)
-            });
+            let handshake =
+                member.handshake_failure.clone().map(|(cause, detail)| (cause.to_owned(), detail));
             let clock = member.clock.describe().map(|detail| ("clock".to_owned(), detail));
             let is_full = member.is_reachable && member.disk.is_some_and(|disk| !disk.has_space);
             let space = is_full.then(|| {
                 ("space".to_owned(), "has a nearly full disk; free up space or expand its volume".to_owned())
             });
-            let all = [member.stall.clone(), space, certificate, clock].into_iter().flatten();
+            let all = [member.stall.clone(), space, handshake, clock].into_iter().flatten();
             all.map(|(cause, detail)| HealthProblem { node: *node, cause, detail })
         })
     }
@@ -186,10 +182,21 @@ pub(super) fn condition(stall: Option<&str>, DiskReport { has_space, sync }: Dis
     Condition { impairment, sync: sync.unwrap_or_default(), has_space }
 }
 
-/// Returns the error of TLS itself. A peer that has no TLS, or exits, only closes the connection.
-fn tls_error(error: &CallError) -> Option<String> {
-    let CallError::NotSent(NotSent::Unreachable(DialError::Tls { cause, .. })) = error else { return None };
-    (cause.kind() == ErrorKind::InvalidData).then(|| cause.to_string())
+/// Returns the cause and the description of a handshake that fails until an administrator acts.
+#[expect(clippy::wildcard_enum_match_arm, reason = "the other errors do not tell a mistake from an outage")]
+fn handshake_failure(error: &CallError) -> Option<(&'static str, String)> {
+    let CallError::NotSent(NotSent::Unreachable(error)) = error else { return None };
+    match error {
+        // Only TLS itself reports this kind. A peer that has no TLS, or exits, only closes the connection.
+        DialError::Tls { cause, .. } if cause.kind() == ErrorKind::InvalidData => Some((
+            "certificate",
+            format!(
+                "fails the TLS handshake with this node: {cause}; check the certificates, CAs and clocks of both"
+            ),
+        )),
+        DialError::TooOld { cause, .. } => Some(("version", cause.to_string())),
+        _ => None,
+    }
 }
 
 impl Handle {
@@ -222,8 +229,7 @@ impl Handle {
         member.is_reachable = matches!(result, Ok(_) | Err(CallError::NotSent(NotSent::WindowFull)));
         member.is_response_due = !member.is_reachable;
         member.responses += u64::from(member.is_reachable);
-        member.tls_error = result.as_ref().err().and_then(tls_error);
-        // Earlier releases refuse this kind of call.
+        member.handshake_failure = result.as_ref().err().and_then(handshake_failure);
         match result.ok().and_then(|response| decode_response(&response).ok()) {
             Some(HealthReport { clock, stall }) => {
                 member.stall = stall;

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use bytes::{BufMut, Bytes};
 use futures_util::future::join_all;
-use holdfast_core::domain::{Command, LEVEL, Level, Proposal};
+use holdfast_core::domain::{Command, FLOOR, LEVEL, Level, Proposal};
 use holdfast_core::{LeaderId, Member, NodeId};
 use holdfast_peer::{CallChannel, CallError, Peer, PeerPool, SOFTWARE};
 use holdfast_runtime::seeded_bugs::{SeededBug, active};
@@ -45,11 +45,11 @@ pub fn supported_level() -> Level {
     Level(LEVEL.0 + u32::from(active(SeededBug::NextLevel)))
 }
 
-/// Returns the level that `command` needs.
+/// Returns the level with which `command` is proposed.
 pub(crate) fn level_of(command: &Command) -> Level {
     let is_seeded = active(SeededBug::NextLevel)
         && matches!(command.inner(), Command::PutConfig(put) if put.key.as_str().starts_with("next-level/"));
-    if is_seeded { supported_level() } else { command.level() }
+    if is_seeded { supported_level() } else { command.level().max(FLOOR) }
 }
 
 impl Encoded for Level {
@@ -72,7 +72,7 @@ pub struct LevelReport {
     pub name: String,
     /// The version that it runs. `None` if it did not respond.
     pub version: Option<String>,
-    /// The highest level that it supports. `None` if it did not respond, which counts as the first level.
+    /// The highest level that it supports. `None` if it did not respond, which counts as the floor.
     pub supported: Option<Level>,
 }
 
@@ -101,7 +101,7 @@ impl LevelUnsupported {
     /// # Errors
     /// The members that do not.
     pub fn check(needed: Level, reports: impl IntoIterator<Item = LevelReport>) -> Result<(), Self> {
-        let lacks = |report: &LevelReport| report.supported.unwrap_or(Level::FIRST) < needed;
+        let lacks = |report: &LevelReport| report.supported.unwrap_or(FLOOR) < needed;
         let lacking: Vec<_> = reports.into_iter().filter(lacks).collect();
         if lacking.is_empty() { Ok(()) } else { Err(Self { needed, lacking }) }
     }
@@ -195,9 +195,8 @@ async fn try_request_report(
     member: &Member,
 ) -> Result<LevelReport, CallError> {
     let response = peer.call(CallChannel::Control, KIND_LEVEL, Bytes::new(), LEVEL_REPORT_TIMEOUT).await?;
-    // The first release refuses this kind of call.
-    let supported = decode_response(&response).unwrap_or(Level::FIRST);
-    Ok(LevelReport::of(node, member, pool.software_of(node).as_deref(), supported))
+    let report = |supported| LevelReport::of(node, member, pool.software_of(node).as_deref(), supported);
+    Ok(decode_response(&response).map_or_else(|_| LevelReport::silent(node, member), report))
 }
 
 /// Returns Raft's form of a leadership.
@@ -209,6 +208,16 @@ impl Handle {
     /// Returns the cluster's level, as far as this node has applied the log.
     pub fn cluster_level(&self) -> Level {
         self.applied().level.max(Level::FIRST)
+    }
+
+    /// Returns whether this node has applied the first entry of a store.
+    pub fn is_founded(&self) -> bool {
+        self.applied().level != Level::default()
+    }
+
+    /// Returns whether this node has a store that was written below the floor, and has applied no entry of this build yet.
+    pub(crate) fn is_below_floor(&self) -> bool {
+        self.is_founded() && self.applied().level < FLOOR
     }
 
     /// Returns the reports of the latest poll. They are at most a few seconds old on the leader, and of any age elsewhere.
@@ -228,15 +237,6 @@ impl Handle {
         polled.await.ok().and_then(Result::ok).map(|poll| poll.reports.clone()).unwrap_or_default()
     }
 
-    /// Requests the level of one other member. Returns `None` if it does not respond.
-    pub async fn level_report_of(&self, node: NodeId) -> Option<LevelReport> {
-        let status = self.status();
-        let member = status.membership.members.get(&node)?;
-        let pool = &self.inner.pool;
-        let report = request_report(pool, &pool.peer(node, &member.peer), node, member).await;
-        report.supported.is_some().then_some(report)
-    }
-
     /// Raises the cluster's level to at least `level`, permanently.
     ///
     /// # Errors
@@ -247,8 +247,7 @@ impl Handle {
             return Ok(());
         }
         // The first entry of the store sets its level. Until then, no other entry changes anything.
-        let is_initialized = self.applied().level >= Level::FIRST;
-        let leader = self.status().leading.filter(|_| is_initialized).ok_or(ProposeError::NotLeading)?;
+        let leader = self.status().leading.filter(|_| self.is_founded()).ok_or(ProposeError::NotLeading)?;
         // Checked without the lock first, so that rejected requests do not queue up and block new members.
         self.check_members(level).await?;
         let guard = self.exclude_new_members().await?;
@@ -303,6 +302,7 @@ impl Handle {
         level: Level,
         command: Command,
     ) -> Result<(), ProposeError> {
+        self.check_may_propose(&command)?;
         let proposal = Proposal { level, time: self.log_time(), replay: None, command };
         // A task of its own keeps the lock while the entry can still commit, even if the caller gives up.
         let handle = self.clone();
@@ -338,10 +338,6 @@ impl Handle {
         let guard = guard.map_err(|_| holdfast_core::membership::StepRefusal::ChangeInFlight)?;
         let level = self.cluster_level();
         let pool = &self.inner.pool;
-        // Every build supports the first level, so the node need not be reachable yet.
-        if level == Level::FIRST {
-            return Ok(guard);
-        }
         for (node, member) in nodes {
             let peer = pool.peer(*node, &member.peer);
             peer.reset_backoff();
@@ -360,7 +356,7 @@ impl Handle {
 
 #[cfg(test)]
 mod tests {
-    use holdfast_core::domain::{Command, LEVEL, Level, Proposal};
+    use holdfast_core::domain::{Command, FLOOR, LEVEL, Level, Proposal};
     use holdfast_core::{LogTime, NodeId};
     use holdfast_storage::log_db::LogDb;
     use holdfast_storage::record::FailureKind;
@@ -394,19 +390,19 @@ mod tests {
     }
 
     #[test]
-    fn a_silent_member_counts_as_the_first_level() {
+    fn a_silent_member_counts_as_the_floor() {
         let report = |id, supported: Option<u32>| LevelReport {
             node: NodeId::new(id).unwrap(),
             name: format!("n{id}"),
             version: supported.map(|level| format!("0.{level}.0")),
             supported: supported.map(Level),
         };
-        let reports = [report(1, Some(1)), report(2, Some(2)), report(3, None)];
-        assert_eq!(LevelUnsupported::check(Level::FIRST, reports.clone()), Ok(()));
+        let reports = [report(1, Some(6)), report(2, Some(7)), report(3, None)];
+        assert_eq!(LevelUnsupported::check(FLOOR, reports.clone()), Ok(()));
         assert_eq!(
-            LevelUnsupported::check(Level(2), reports).unwrap_err().to_string(),
-            "every member must support cluster level 2, but n1 (0000000000000001) runs version 0.1.0 and supports only \
-             level 1, n3 (0000000000000003) did not respond"
+            LevelUnsupported::check(Level(7), reports).unwrap_err().to_string(),
+            "every member must support cluster level 7, but n1 (0000000000000001) runs version 0.6.0 and supports only \
+             level 6, n3 (0000000000000003) did not respond"
         );
     }
 }

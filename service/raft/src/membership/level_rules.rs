@@ -1,20 +1,19 @@
 //! When the cluster level rises.
 //!
-//! 1. A new cluster starts at the level of its build.
-//! 2. The leader raises an older cluster to what all its members support, but not beyond the last release.
+//! 1. A new cluster starts at the level of its build, unless `level_max` is lower.
+//! 2. Every entry states at least [`FLOOR`], so the first one raises an older store to it. The handshake admits only peers
+//!    that support it.
 //! 3. Only an administrator goes further.
-//!
-//! A request never raises it. `level_max` limits the first two rules.
 
 use std::time::Duration;
 
-use holdfast_core::domain::{Command, Level, RELEASED_LEVEL};
+use holdfast_core::domain::{Command, FLOOR, Level};
 
-use super::level::LevelUnsupported;
+use super::level::{LevelUnsupported, level_of};
 use crate::{Handle, ProposeError};
 
-/// The interval at which the leader of an older cluster looks whether it can raise the level.
-const RAISE_PAUSE: Duration = Duration::from_secs(1);
+/// The interval at which the leader of an older cluster tries to raise it.
+const RAISE_PAUSE: Duration = Duration::from_millis(250);
 
 impl Handle {
     /// Appends the first command of a new store, which also sets its level.
@@ -31,36 +30,28 @@ impl Handle {
         self.found_with_key(founding).await
     }
 
-    /// Raises an older cluster whenever this node leads and the members allow it. Ends when there is nothing left to raise.
-    pub async fn raise_level_after_upgrade(self, level_max: Level) {
-        let limit = level_max.min(RELEASED_LEVEL);
+    /// Raises an older store to the floor when this node leads, even if no client writes. Ends once the store is there.
+    pub async fn rise_to_floor(self) {
         let mut status = self.watch_status();
-        let mut has_warned = false;
-        while status.wait_for(|status| status.leading.is_some()).await.is_ok() && self.cluster_level() < limit
-        {
-            let raising = async { self.raise_level(self.level_of_all_members().await?.min(limit)).await };
-            if let Err(error) = Box::pin(raising).await {
+        while status.wait_for(|status| status.leading.is_some()).await.is_ok() && self.is_below_floor() {
+            if let Err(error) = Box::pin(self.propose(Command::Tick, None)).await {
                 tracing::debug!(%error, "failed to raise the cluster level; retrying");
+                tokio::time::sleep(RAISE_PAUSE).await;
             }
-            if !has_warned
-                && let Err(why) = Box::pin(self.require_level(limit)).await
-                && !why.lacking.is_empty()
-            {
-                tracing::warn!(reason = %why, "the features of higher cluster levels are not available yet");
-                has_warned = true;
-            }
-            tokio::time::sleep(RAISE_PAUSE).await;
         }
     }
 
-    /// Checks that the cluster has a level, as far as this node has applied the log.
-    ///
-    /// # Errors
-    /// It has not. The error names the members that lack the level, which takes a poll.
-    pub async fn require_level(&self, needed: Level) -> Result<(), LevelUnsupported> {
-        if needed <= self.cluster_level() {
+    /// Returns whether the cluster's level allows a command, as far as this node has applied the log.
+    pub fn has_level_for(&self, command: &Command) -> bool {
+        level_of(command) <= self.cluster_level().max(FLOOR)
+    }
+
+    /// Checks that the cluster's level allows a command. The error names the members that lack the level, which takes a poll.
+    pub(crate) async fn require_level(&self, command: &Command) -> Result<(), LevelUnsupported> {
+        if self.has_level_for(command) {
             return Ok(());
         }
+        let needed = level_of(command);
         let reports = Box::pin(self.level_reports()).await;
         LevelUnsupported::check(needed, reports)?;
         Err(LevelUnsupported { needed, lacking: Vec::new() })
@@ -69,7 +60,7 @@ impl Handle {
     /// Returns the highest level that every member reports to support.
     async fn level_of_all_members(&self) -> Result<Level, ProposeError> {
         let reports = self.member_reports().await?;
-        let levels = reports.iter().map(|report| report.supported.unwrap_or(Level::FIRST));
-        Ok(levels.min().unwrap_or(Level::FIRST))
+        let levels = reports.iter().map(|report| report.supported.unwrap_or(FLOOR));
+        Ok(levels.min().unwrap_or(FLOOR))
     }
 }

@@ -1,6 +1,6 @@
 //! Executes membership changes one at a time, and completes those that a crash interrupted.
 //!
-//! Each change adds or removes one voter, which takes one entry. Leaders of 0.2.0 and earlier use joint consensus: one entry
+//! Each change adds or removes one voter, which takes one entry. A stored log can also have a change by joint consensus: one entry
 //! with both voter sets, then one with only the new set. If such a leader crashes between them, the next one writes the second.
 
 pub(crate) mod addresses;

@@ -83,8 +83,8 @@ impl<F: Follower> Window<'_, F> {
         if oldest.is_pipelined && !self.in_flight.is_empty() {
             report_fault(&response);
         }
-        // The follower has acknowledged the preceding entry, so this append has overtaken another one there. Releases up to 0.3.0
-        // allow that. The next window sends it first, which shows whether the conflict is real.
+        // The follower has acknowledged the preceding entry, so this append has overtaken another one there.
+        // The next window sends it first, which shows whether the conflict is real.
         if oldest.is_pipelined && matches!(response, Ok(AppendEntriesResponse::Conflict)) {
             return None;
         }

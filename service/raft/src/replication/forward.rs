@@ -13,7 +13,7 @@ use holdfast_peer::{CallChannel, CallError};
 use crate::Handle;
 
 pub(crate) const KIND_FORWARD: u8 = 0x40;
-/// The first byte of a response. A node that does not know the kind of call sends another one.
+/// The first byte of a response.
 const ACCEPTED: u8 = 0;
 
 /// Executes the requests that a peer forwarded, and returns the response.
@@ -26,8 +26,6 @@ pub enum ForwardError {
     NotSent,
     /// The peer may have executed the call.
     NoResponse,
-    /// The peer runs a release without this kind of call, and did nothing.
-    Unsupported,
 }
 
 /// Returns the response to a forwarded call.
@@ -58,9 +56,8 @@ impl Handle {
         }
         match result {
             Ok(response) if response.first() == Some(&ACCEPTED) => Ok(response.slice(1..)),
-            Ok(_) => Err(ForwardError::Unsupported),
             Err(CallError::NotSent(_)) => Err(ForwardError::NotSent),
-            Err(CallError::NoResponse(_)) => Err(ForwardError::NoResponse),
+            Ok(_) | Err(CallError::NoResponse(_)) => Err(ForwardError::NoResponse),
         }
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use holdfast_core::domain::{
-    Command, HistoryCommand, KeyFingerprint, Level, Precondition, Proposal, PutConfig, Settings, Trim,
+    Command, HistoryCommand, KeyFingerprint, Precondition, Proposal, PutConfig, Settings, Trim,
 };
 use holdfast_core::{ConfigKey, LogTime, Member, NamespaceName, NodeId, Revision};
 use holdfast_peer::{
@@ -256,7 +256,8 @@ async fn a_full_follower_accepts_trims_only_as_fast_as_it_reclaims_their_space()
     let trim = Trim { namespace: NamespaceName::default_namespace(), keys, keep: 0, generation: 0 };
     let entries_of = |command: Command| {
         let proposal =
-            Proposal { level: Level::HISTORY, time: handle.log_time(), replay: None, command }.encode();
+            Proposal { level: holdfast_core::domain::FLOOR, time: handle.log_time(), replay: None, command }
+                .encode();
         let entry = |index| Entry {
             log_id: log_id(1, NodeId::new(7).unwrap(), index),
             payload: Payload::Normal(ProposalBytes(proposal.clone())),

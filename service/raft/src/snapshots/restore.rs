@@ -32,12 +32,6 @@ pub fn revision_of(state: &StateDb) -> io::Result<Revision> {
     Ok(View::new(&LiveReader::new(state)).meta().map_err(io::Error::other)?.revision)
 }
 
-/// Returns the history id of a state that no state machine is using, if its cluster was retired.
-pub fn history_if_retired(state: &StateDb) -> io::Result<Option<u64>> {
-    let machine = load_machine(state)?;
-    Ok(machine.operating_state().is_retired.then_some(machine.meta().history_id))
-}
-
 /// Returns the predecessors and the successor of a state that no state machine is using.
 pub fn stored_succession(state: &StateDb) -> io::Result<Arc<Succession>> {
     Ok(Arc::clone(load_machine(state)?.succession()))

@@ -22,7 +22,7 @@ pub struct Position {
     pub applied: Vec<u8>,
     /// The state hash. A restored state has none before its first entry.
     pub hash: Option<Vec<u8>>,
-    /// The first entries of the recent leaderships. A member of an earlier release has none.
+    /// The first entries of the recent leaderships. A state that was stored below level 6 has none.
     pub milestones: Option<Vec<u8>>,
 }
 

@@ -107,7 +107,7 @@ fn is_handover(entry: &Entry) -> bool {
     let Payload::Normal(bytes) = &entry.payload else { return false };
     let is_one =
         |proposal: Proposal| matches!(proposal.command, Command::Succession(SuccessionCommand::HandOver(_)));
-    codec::entry_level(entry) >= Level::SUCCESSION && Proposal::decode(&bytes.0).is_ok_and(is_one)
+    Proposal::decode(&bytes.0).is_ok_and(is_one)
 }
 
 /// Returns whether the entries follow `last` without a gap. openraft panics otherwise.

@@ -12,6 +12,7 @@ use holdfast_core::{Member, NodeId};
 use openraft::async_runtime::watch::WatchReceiver;
 
 use crate::Handle;
+use crate::membership::level::level_of;
 use crate::types::{Entry, Membership, Payload, ProposalBytes, log_id};
 
 impl Handle {
@@ -22,7 +23,7 @@ impl Handle {
         let membership = Membership::new(vec![BTreeSet::from([node])], BTreeMap::from([(node, member)]));
         let command = Command::Succession(SuccessionCommand::TakeOver(takeover));
         let time = self.applied().time.max(self.inner.log.clock.lock().reading());
-        let proposal = Proposal { level: command.level(), time, replay: None, command };
+        let proposal = Proposal { level: level_of(&command), time, replay: None, command };
 
         // The old members can still hold elections. A leader that no node is gives the entries ids that none of theirs has.
         let author =

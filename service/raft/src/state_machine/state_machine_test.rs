@@ -48,7 +48,6 @@ async fn every_command_notifies_of_its_revision_without_a_later_entry() {
         let kind = command_kind(&proposal.command);
         // The history can record a standby, whose call a bare handle would wait for.
         handle.note_takeover();
-        handle.raise_level(proposal.command.level()).await.unwrap();
         let applied = handle.propose(proposal.command, None).await.unwrap();
         without_events += usize::from(notified < applied.revision && applied.events.is_empty());
         while let Ok(Notice::Applied { revision, .. }) = notices.try_recv() {
@@ -76,7 +75,7 @@ async fn small_entries_that_copy_large_values_are_not_applied_in_one_batch() {
     let writes = async {
         let found =
             Command::Found { cluster_id: "c".to_owned(), history_id: 1, settings: Settings::default() };
-        handle.found(found, holdfast_core::domain::Level::ETCD).await.unwrap();
+        handle.found(found, holdfast_core::domain::FLOOR).await.unwrap();
         put(Some(Bytes::from(vec![7; VALUE_BYTES]))).await.unwrap().outcome.unwrap();
         for applied in join_all((0..COPIES).map(|_| put(None))).await {
             applied.unwrap().outcome.unwrap();

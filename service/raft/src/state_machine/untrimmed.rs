@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_core::Revision;
-use holdfast_core::domain::{Command, HistoryCommand, Level, Meta, View};
+use holdfast_core::domain::{Command, HistoryCommand, View};
 use holdfast_storage::state_db::KeptView;
 
 use super::StateMachine;
@@ -51,9 +51,9 @@ impl DecodedEntry {
 
 impl StateMachine {
     pub(super) fn keep_untrimmed(&self) {
-        let Meta { level, revision, .. } = *self.machine.meta();
+        let revision = self.machine.meta().revision;
         // A view keeps compaction from freeing space.
-        if level < Level::ETCD || self.data.space().is_low {
+        if self.data.space().is_low {
             return;
         }
         self.state.kept().keep(self.state.current(), revision.as_u64());

@@ -176,7 +176,6 @@ async fn handle(
         // The handler could not read the body, so it did nothing.
         return Err(admission.reject(Limit::Bodies).into());
     }
-    let mut response = admitted.relay.take_response().unwrap_or(response);
     if let Some((leader, revision)) = admitted.caller.served_by() {
         response.headers_mut().insert(respond::SERVED_BY, node_header(leader));
         response.headers_mut().entry(respond::REVISION).or_insert_with(|| revision.as_u64().into());

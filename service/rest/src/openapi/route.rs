@@ -189,11 +189,6 @@ impl Route {
         self.request_headers(&[RequestHeader::IdempotencyKey]).errors(&[ErrorCode::IdempotencyKeyReused])
     }
 
-    /// Adds the errors of a write that needs a cluster level which a member may lack.
-    pub(super) fn raises_the_level(self) -> Self {
-        self.asks_the_leader().errors(&[ErrorCode::NotCaughtUp])
-    }
-
     /// Adds the parameter `any_key` of a route that names config keys.
     pub(super) fn takes_any_key(self) -> Self {
         self.queries::<crate::request::AnyKeyQuery>(&[])
@@ -201,7 +196,7 @@ impl Route {
 
     /// Adds the parameter `message` of a config write.
     pub(super) fn takes_message(self) -> Self {
-        self.queries::<MessageQuery>(&[]).raises_the_level()
+        self.queries::<MessageQuery>(&[]).asks_the_leader()
     }
 
     /// A JSON body that may be left out.

@@ -17,8 +17,6 @@ use crate::openapi;
 use crate::request::{Context, has_parameters, invalid_header};
 
 /// Rejects the parts of a request that its handler would ignore or misread. One without a handler gets the router's error.
-///
-/// It runs on the node that received the request, so it does not depend on which headers are forwarded.
 pub(crate) async fn reject_unsupported(request: &mut Request, route: &str) -> Result<(), ApiError> {
     let method = request.method().clone();
     let reject = |error| if openapi::has_operation(&method, route) { Err(error) } else { Ok(()) };
@@ -80,7 +78,6 @@ fn unsupported(method: &Method, route: &str, name: &HeaderName, value: &HeaderVa
         // `target::restore` removes it if it agrees with the request line.
         "holdfast-path" => Some("differs from the path that arrived; a proxy may have changed the path"),
         "holdfast-managed-by" => None,
-        name if name.starts_with("holdfast-forwarded") => None,
         name if name.starts_with("holdfast-") => Some("this version of Holdfast has no such header"),
         name if name == "if" || name.starts_with("if-") => {
             Some("this condition is not supported; use If-Match with the ETag of a config key")
@@ -118,8 +115,6 @@ impl IfMatch {
 }
 
 /// The query of a config write that has no other parameter.
-///
-/// A message is not a header, which a follower of the first release would drop without an error.
 #[derive(Deserialize, utoipa::IntoParams)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct MessageQuery {

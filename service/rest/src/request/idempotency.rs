@@ -10,7 +10,7 @@ use super::{Context, IDEMPOTENCY_KEY_BYTES_MAX, digest, hex, invalid_header, tex
 use crate::error::ApiError;
 use crate::openapi;
 
-/// The first part of every idempotency scope and derived id, as in the records that earlier releases stored.
+/// The first part of every idempotency scope and derived id. Stored records depend on it.
 const SCOPE: &[u8] = b"anonymous";
 
 /// The request extension of a write whose attempts can have different subjects. It has the hash of the key and the subject that
@@ -52,18 +52,13 @@ fn owned_key(caller: &Caller, key: &str) -> Option<[u8; 32]> {
 
 impl Context {
     /// The `Idempotency-Key`, if one was sent. That of a subject is hashed with the subject, so no two subjects share a key.
-    ///
-    /// The relay gets the same key, so that a retry finds its record whichever release the leader runs.
     pub(crate) fn idempotency_key(&self) -> Result<Option<String>, ApiError> {
         let Some(key) = sent_key(&self.headers)? else { return Ok(None) };
         let owned = match self.registered_key {
             Some(RegisteredKey(owned)) => owned,
             None => owned_key(&self.caller, &key),
         };
-        let Some(owned) = owned else { return Ok(Some(key)) };
-        let key = hex(&owned);
-        self.relay.set_idempotency_key(&key);
-        Ok(Some(key))
+        Ok(Some(owned.map_or(key, |owned| hex(&owned))))
     }
 
     /// The replay key of this request, if it carries an `Idempotency-Key`.

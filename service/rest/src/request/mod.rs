@@ -26,7 +26,6 @@ use tokio::time::Instant;
 
 use self::idempotency::RegisteredKey;
 use crate::error::{self, ApiError};
-use crate::relay::HttpRelay;
 use crate::{lock_names, respond};
 
 /// The media type of a value that was sent without one, or with the form type that `curl -d` sends by
@@ -55,27 +54,15 @@ pub(super) const IDEMPOTENCY_KEY_BYTES_MAX: usize = 256;
 #[derive(Clone)]
 pub(crate) struct Admitted {
     pub(crate) caller: Arc<Caller>,
-    pub(crate) relay: Arc<HttpRelay>,
 }
 
 impl Admitted {
     pub(crate) fn new(request: &Request, identity: Authenticated, permit: Arc<Permit>) -> Self {
-        let relay = Arc::new(HttpRelay::new(Arc::clone(&permit)));
-        let is_relayed = request.headers().contains_key(respond::FORWARDED);
         // The router has set it.
         let id =
             request.headers().get(respond::REQUEST_ID).and_then(|id| id.to_str().ok()).unwrap_or_default();
-        let caller = with_relay(Caller::new(identity, permit).with_request_id(id), &relay, is_relayed);
-        Self { caller: Arc::new(caller), relay }
+        Self { caller: Arc::new(Caller::new(identity, permit).with_request_id(id)) }
     }
-}
-
-/// Lets a request be relayed, unless the policy is enforced for it: the leader would execute it unchecked.
-pub(crate) fn with_relay(caller: Caller, relay: &Arc<HttpRelay>, is_relayed: bool) -> Caller {
-    if caller.requester().is_enforced {
-        return caller;
-    }
-    caller.with_relay(Arc::clone(relay) as _, is_relayed)
 }
 
 /// The parameter that [`Context::with_keys`] reads, for the OpenAPI document.
@@ -90,11 +77,10 @@ pub(crate) struct AnyKeyQuery {
 /// The parts of a request besides its path parameters and body.
 pub(crate) struct Context {
     pub(crate) caller: Arc<Caller>,
-    pub(crate) relay: Arc<HttpRelay>,
     pub(crate) method: Method,
     /// The path and query, as sent.
     pub(crate) uri: Uri,
-    pub(crate) headers: Arc<HeaderMap>,
+    pub(crate) headers: HeaderMap,
     registered_key: Option<RegisteredKey>,
     /// Whether a key of the request need not be a path.
     any_key: bool,
@@ -104,18 +90,15 @@ impl Context {
     /// Returns the context of a request, and its body.
     pub(crate) fn split(request: Request) -> (Self, Body) {
         let (mut parts, body) = request.into_parts();
-        let Admitted { caller, relay } =
+        let Admitted { caller } =
             parts.extensions.remove().expect("every request is admitted before it is handled");
         let registered_key = parts.extensions.remove();
-        let headers = Arc::new(parts.headers);
-        relay.set_head(&parts.method, parts.uri.clone(), Arc::clone(&headers));
         (
             Self {
                 caller,
-                relay,
                 method: parts.method,
                 uri: parts.uri,
-                headers,
+                headers: parts.headers,
                 registered_key,
                 any_key: false,
             },
@@ -224,7 +207,6 @@ pub(crate) fn invalid_header(name: &str, why: &str) -> ApiError {
 /// The body, which must not be compressed: the encoding would be lost when it is stored.
 pub(crate) async fn body(context: &Context, body: Body, bytes_max: usize) -> Result<Bytes, ApiError> {
     let bytes = receive(context, body, bytes_max).await?;
-    context.relay.set_body(bytes.clone());
     let is_identity =
         |coding: &HeaderValue| coding.is_empty() || coding.as_bytes().eq_ignore_ascii_case(b"identity");
     if bytes.is_empty() || context.headers.get_all(CONTENT_ENCODING).iter().all(is_identity) {

@@ -21,7 +21,7 @@ use bytes::Bytes;
 use holdfast_core::NodeId;
 use parking_lot::Mutex;
 pub use repair::{Repair, RepairError};
-pub use restoring::{AwaitedHandover, NewDirectory, Occupant, RestoreTarget, Restored, replaced_by_restore};
+pub use restoring::{NewDirectory, Occupant, RestoreTarget, Restored, replaced_by_restore};
 use rustix::fs::FlockOperation;
 use serde::{Deserialize, Serialize};
 pub use standby::StandbyMarker;
@@ -139,12 +139,16 @@ pub enum OpenError {
     },
     /// It is a promoted copy, and the old cluster may not have named it as its successor.
     #[error(
-        "data directory {} is from a promotion that was interrupted; repeat the same `holdfast standby promote`",
-        path.display()
+        "data directory {} is a copy of a standby whose promotion was interrupted; if `holdfast cluster status` on the old \
+         primary names cluster {cluster_id} as its successor, delete the file {} in this directory and start again; otherwise \
+         delete this directory, and run `holdfast standby switchover` on the standby",
+        path.display(), restoring::AWAITS_HANDOVER
     )]
     AwaitsHandover {
         /// The directory.
         path: PathBuf,
+        /// The cluster that the copy would start.
+        cluster_id: String,
     },
     /// Written by a newer build.
     #[error("{}: {source}", path.display())]
@@ -241,7 +245,8 @@ impl DataDir {
                 check_expected(root, &identity, expected)?;
             }
             if has(restoring::AWAITS_HANDOVER) {
-                return Err(OpenError::AwaitsHandover { path: root.to_owned() });
+                let cluster_id = identity.cluster_id.unwrap_or_default();
+                return Err(OpenError::AwaitsHandover { path: root.to_owned(), cluster_id });
             }
             named(root, identity, name)?
         } else {

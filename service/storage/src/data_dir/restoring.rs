@@ -59,35 +59,6 @@ fn last_started_node(root: &Path) -> Option<NodeId> {
 
 /// The file that keeps a promoted copy from starting until the old cluster has named it as its successor.
 pub(super) const AWAITS_HANDOVER: &str = "AWAITS_HANDOVER";
-const AWAITED_RECORD: RecordKind = RecordKind { what: "awaited handover", version: 1 };
-
-/// The handover that a promoted copy needs.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct AwaitedHandover {
-    /// The old cluster.
-    pub cluster_id: String,
-    /// Its revision in the copy.
-    pub revision: u64,
-}
-
-impl AwaitedHandover {
-    /// Returns the handover that a complete directory awaits, if any.
-    pub fn of(root: &Path) -> Result<Option<Self>, OpenError> {
-        read_optional(root, AWAITS_HANDOVER, AWAITED_RECORD)
-    }
-
-    /// Lets the directory start.
-    pub fn confirm(root: &Path) -> Result<(), OpenError> {
-        remove(&root.join(AWAITS_HANDOVER))?;
-        durable::sync_dir(root).map_err(|source| io_error("sync", root, source))
-    }
-
-    /// Empties the directory, because its handover was rejected.
-    pub fn give_up(root: &Path) -> Result<(), OpenError> {
-        let _lock = lock(root)?;
-        empty(root)
-    }
-}
 
 /// The data that a directory already holds.
 #[derive(Debug)]
@@ -183,11 +154,6 @@ impl NewDirectory {
     /// The directory of its state, which is empty and closed.
     pub fn state_dir(&self) -> PathBuf {
         self.root.join(STATE).join(&self.state)
-    }
-
-    /// Keeps the directory from starting until [`AwaitedHandover::confirm`].
-    pub fn await_handover(&self, awaited: &AwaitedHandover) -> Result<(), OpenError> {
-        write_record(&self.root, AWAITS_HANDOVER, AWAITED_RECORD, awaited)
     }
 
     /// Durably installs the directory with `identity`. Returns the new path of the data that it replaced.

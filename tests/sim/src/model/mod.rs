@@ -10,9 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{LazyLock, Mutex, MutexGuard};
 use std::time::Duration;
 
-use holdfast_core::domain::{
-    Applied, Change, Command, Expire, HistoryCommand, Level, OperatingCommand, Proposal, Rejection,
-};
+use holdfast_core::domain::{Applied, Change, Command, Expire, OperatingCommand, Proposal, Rejection};
 use holdfast_raft::probe::RaftStep;
 
 pub use self::keys::{KeyChanges, SCHEMA_PREFIX, TENANT, Version};
@@ -37,7 +35,8 @@ pub struct Model {
     refusals: BTreeMap<String, String>,
     replay_keys: BTreeSet<[u8; 32]>,
     last_expiry: Option<Expire>,
-    level: Option<Level>,
+    /// The standby that is about to begin a history of its own, which its clients check.
+    pub successor: Option<os::HostId>,
 }
 
 /// The caller must not block while it holds the model.
@@ -54,8 +53,7 @@ pub fn observe(step: RaftStep<'_>) {
             os::with(|kernel| kernel.trace(proposal.encode()));
             count_command(&proposal.command);
         }
-        // A promoted copy has a history of its own, which its clients check.
-        _ if model.has_ended || host == os::SUCCESSOR => {}
+        _ if model.has_ended || model.successor == Some(host) => {}
         RaftStep::Applied { index, proposal, result } if model.log.is_first_result(host, index, result) => {
             tracing::debug!(
                 "applied {index}: {:.400}",
@@ -89,10 +87,6 @@ impl Model {
         }
         Goal::IdempotencyKeyReplayed
             .reach_if(proposal.replay.as_ref().is_some_and(|key| !self.replay_keys.insert(key.scope)));
-        Goal::HistoryConverted
-            .reach_if(matches!(proposal.command, Command::History(HistoryCommand::Convert { rows: 16 })));
-        Goal::LevelRaised.reach_if(self.level.is_some_and(|level| level < proposal.level));
-        self.level = self.level.max(Some(proposal.level));
         if let Command::Expire(expire) = &proposal.command {
             Goal::ExpiryProposedAgain
                 .reach_if(self.last_expiry.replace(expire.clone()).as_ref() == Some(expire));

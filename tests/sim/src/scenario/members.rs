@@ -32,10 +32,6 @@ pub async fn bootstrap(cluster: &Cluster) {
             .await?)
     })
     .await;
-    if cluster.settings.needs_newest_level() {
-        let raise = async || Ok(cluster.client_of(1).raise_cluster_level(LEVEL.0).await?);
-        eventually("a raise of the level", secs(10), raise).await;
-    }
     for host in 2..=cluster.settings.voters {
         eventually("a join", secs(10), async || join(cluster, host, "voter").await).await;
     }

@@ -1,20 +1,13 @@
-//! The last round of a run: the standby is promoted, while clients write and hold locks on the primary.
+//! The last round of a run: the standby takes over, while clients write and hold locks on the primary.
 
 use std::cell::RefCell;
-use std::path::Path;
 use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::Context;
 use holdfast_api::client::{Client, LockGuard, WriteOptions};
-use holdfast_api::cluster::NodeId;
 use holdfast_api::operating::{OperatingChange, OperatingRequest};
-use holdfast_api::query::{Consistency, ReadQuery, SnapshotQuery};
-use holdfast_api::succession::{HandoverRequest, SuccessorView};
-use holdfast_core::domain::RestoreKind;
-use holdfast_core::{NamespaceName, Revision};
-use holdfast_node::backup::{
-    AwaitedHandover, Manifest, Promotion, QuietPeriod, RestoreEncryption, RestoreRequest,
-};
+use holdfast_api::query::ReadQuery;
+use holdfast_api::succession::{SwitchCheck, SwitchoverRequest};
 use rand::random_bool;
 use serde_json::json;
 use tokio::time::sleep;
@@ -26,7 +19,7 @@ use crate::cluster::Cluster;
 use crate::coverage::Goal;
 use crate::expectation::Expectation;
 use crate::model::model;
-use crate::os::{self, CLIENTS, STANDBY, SUCCESSOR, ms, secs};
+use crate::os::{self, CLIENTS, STANDBY, ms, secs};
 use crate::settings::{pick, random_ms};
 use crate::workloads::{NAMESPACE, request, unique_id};
 
@@ -49,8 +42,7 @@ pub(super) async fn run(cluster: &'static Cluster) {
         pick(&[Primary::Retired, Primary::Retired, Primary::CutOff, Primary::CutOff, Primary::Running]);
     tracing::info!("PROMOTION with a primary that is {primary:?}");
     let old = cluster.client_builder(cluster.hosts()).deadline(secs(3)).build().expect("valid endpoints");
-    let both =
-        cluster.client_builder(cluster.hosts().chain([STANDBY, SUCCESSOR])).build().expect("valid endpoints");
+    let both = cluster.client_builder(cluster.hosts().chain([STANDBY])).build().expect("valid endpoints");
     let ttl = secs(pick(&[6, 15, 40]));
     let holder = eventually("the holder's lock", secs(30), async || {
         Ok(both.lock(NAMESPACE, LOCK).ttl(ttl).acquire().await?)
@@ -58,17 +50,17 @@ pub(super) async fn run(cluster: &'static Cluster) {
     .await;
 
     let written = RefCell::default();
-    let (manifest, _faults) = tokio::select! {
+    let (complete, _faults) = tokio::select! {
         promoted = switch(cluster, &old, primary) => promoted,
         never = write(&old, &written) => never,
         never = renew(&old) => never,
     };
-    let new = cluster.client_of(SUCCESSOR);
+    let new = cluster.client_of(STANDBY);
     eventually("the successor's start", secs(30), async || {
         Ok(new.get_namespace(NAMESPACE, &ReadQuery::default()).await?)
     })
     .await;
-    check_writes(&new, &manifest, primary, written.take()).await;
+    check_writes(&new, complete, written.take()).await;
     check_lock(cluster, &new, primary, holder).await;
     check_tokens(&old, &new).await;
 }
@@ -103,8 +95,8 @@ async fn renew<T>(client: &Client) -> T {
     }
 }
 
-/// Returns the manifest of the promoted state, and the faults that must last.
-async fn switch(cluster: &'static Cluster, old: &Client, primary: Primary) -> (Manifest, Vec<Fault>) {
+/// Returns the time before which no acknowledged write may be lost, and the faults that must last.
+async fn switch(cluster: &'static Cluster, old: &Client, primary: Primary) -> (Duration, Vec<Fault>) {
     sleep(random_ms(500..3_000)).await;
     let mut faults = Vec::new();
     if primary == Primary::Retired {
@@ -121,14 +113,18 @@ async fn switch(cluster: &'static Cluster, old: &Client, primary: Primary) -> (M
         ));
     }
 
-    let standby = cluster.client_of(STANDBY);
-    let (done, promoted) = tokio::sync::oneshot::channel();
-    cluster.start_node_after(SUCCESSOR, async move |dir| {
-        let manifest =
-            eventually("the promotion", secs(60), async || promote(&standby, dir, primary).await).await;
-        let _ = done.send(manifest);
-    });
-    (promoted.await.expect("a failed promotion ends the run"), faults)
+    let is_planned = primary == Primary::Retired;
+    let mut request = SwitchoverRequest::default();
+    if !is_planned {
+        request.force = true;
+        request.ignore.push(SwitchCheck::Primary);
+    }
+    let standby = cluster.client_of(STANDBY).with_deadline(secs(20)).with_attempt_timeout(secs(20));
+    model().successor = Some(STANDBY);
+    let switched =
+        eventually("the switch", secs(60), async || Ok(standby.switch_over(&request).await?)).await;
+    let reported = switched.value.complete_as_of.as_deref().map(true_time);
+    (if is_planned { os::now() } else { reported.unwrap_or_default() }, faults)
 }
 
 async fn retire(cluster: &'static Cluster, old: &Client) {
@@ -160,48 +156,7 @@ async fn retire(cluster: &'static Cluster, old: &Client) {
     tokio::join!(disturb, change(OperatingChange::Retire));
 }
 
-/// `holdfast standby promote`.
-async fn promote(standby: &Client, data_dir: &Path, primary: Primary) -> Result<Manifest> {
-    let is_planned = primary == Primary::Retired;
-    let request = RestoreRequest {
-        data_dir,
-        replace: false,
-        revision_min: Revision::ZERO,
-        is_move: false,
-        name: None,
-        etcd_namespace: NamespaceName::default_namespace(),
-        encryption: RestoreEncryption::Plaintext,
-        old_keys: Default::default(),
-        drops_tokens: false,
-        kind: if is_planned { RestoreKind::Switchover } else { RestoreKind::Recovery },
-        quiet: if is_planned { QuietPeriod::Unspecified } else { QuietPeriod::Automatic },
-    };
-    let mut backup = standby
-        .back_up(&SnapshotQuery { consistency: (!is_planned).then_some(Consistency::Stale) })
-        .await?
-        .value;
-    let mut promotion = Promotion::new(&request);
-    while let Some(chunk) = backup.chunk().await? {
-        promotion.push(&chunk)?;
-    }
-    let promoted = promotion.finish()?;
-    if let Some(awaited) = AwaitedHandover::of(data_dir)? {
-        let successor = SuccessorView::new(promoted.cluster_id, NodeId(promoted.node_id.as_u64()));
-        let mut handover = HandoverRequest::new(awaited.cluster_id, successor);
-        handover.revision = Some(awaited.revision);
-        eventually("the handover", secs(50), async || Ok(standby.hand_over(&handover).await?)).await;
-        AwaitedHandover::confirm(data_dir)?;
-    }
-    Ok(promoted.backup.context("a promotion reads a backup")?.manifest)
-}
-
-async fn check_writes(new: &Client, manifest: &Manifest, primary: Primary, written: Vec<(String, Duration)>) {
-    let complete_as_of = manifest.standby.as_ref().and_then(|standby| standby.complete_as_of.as_deref());
-    let complete = if primary == Primary::Retired {
-        os::now()
-    } else {
-        complete_as_of.map(true_time).unwrap_or_default()
-    };
+async fn check_writes(new: &Client, complete: Duration, written: Vec<(String, Duration)>) {
     for (key, acknowledged) in written {
         let is_there = new.get_config(NAMESPACE, &key, &ReadQuery::default()).await.is_ok();
         check!(

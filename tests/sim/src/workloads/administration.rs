@@ -81,7 +81,7 @@ pub(super) async fn administer(actor: &Actor) -> Option<()> {
     sleep(random_ms(0..5_000)).await;
     let client = &actor.client;
     match random_range(0..10) {
-        0 => drop(client.raise_cluster_level(random_range(2..=holdfast_core::domain::LEVEL.0)).await),
+        0 => drop(client.raise_cluster_level(holdfast_core::domain::LEVEL.0).await),
         1 => {
             let mut backup = client.back_up(&SnapshotQuery::default()).await.ok()?.value;
             while backup.chunk().await.ok()?.is_some() {}

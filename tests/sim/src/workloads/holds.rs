@@ -32,7 +32,7 @@ pub(super) async fn run_job(actor: &Actor) -> Option<()> {
     if random_bool(0.5) {
         lock().min_hold(min_hold).acquire().await.ok()?.release().await.ok()?;
     } else {
-        // As the clients of earlier releases do it.
+        // A holder can also set the hold after its grant.
         let guard = lock().ttl(secs(3)).acquire().await.ok()?;
         let claim = path::claim(NAMESPACE, "job", guard.claim());
         let url = format!("{}{claim}/hold", actor.cluster.url(actor.random_host()));

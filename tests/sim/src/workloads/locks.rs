@@ -10,7 +10,6 @@ use holdfast_api::client::{LockGuard, Lost, WriteOptions};
 use holdfast_api::config::WriteGuard;
 use holdfast_api::lock_sets::LockSetView;
 use holdfast_api::query::ReadQuery;
-use holdfast_core::domain::Level;
 use rand::{random_bool, random_range};
 use serde_json::json;
 use tokio::task::JoinSet;
@@ -228,7 +227,7 @@ pub(super) async fn share_sessions(actor: &Actor) -> Option<()> {
     let is_rejected = error.is_some_and(|error| error.code() == Some(ErrorCode::WouldDeadlock));
     check!(
         "deadlock",
-        !is_rejected || actor.cluster.settings.first_level < Level::SUSPENSION.0,
+        !is_rejected,
         "the wait for {right} was rejected, although its holder does not wait in that session"
     );
     first.end().await.ok()?;

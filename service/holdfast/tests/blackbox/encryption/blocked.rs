@@ -71,12 +71,3 @@ async fn a_key_file_that_every_user_can_read_gets_a_warning() -> Result<()> {
     }
     Ok(())
 }
-
-#[tokio::test]
-async fn a_node_with_a_key_founds_no_cluster_that_could_not_use_it() -> Result<()> {
-    let file = KeyFile::with(&[1])?;
-    let cluster = Cluster::launch(1, &file.options().with_level_max(4)).await?;
-    let message = Shell::at(&cluster.endpoints())?.refusal(4, &["cluster", "bootstrap"])?;
-    ensure!(message.contains("would store plaintext"), "{message}");
-    Ok(())
-}

@@ -227,34 +227,19 @@ async fn repair_cuts_an_encrypted_log_without_the_key() -> Result<()> {
     check_value(&client(&cluster)?, "password", "secret").await
 }
 
-/// Without `HOLDFAST_RELEASE_DIR`, only the level shows that the release would refuse.
 #[tokio::test]
-async fn the_last_release_refuses_encrypted_data_but_not_that_of_a_member_that_only_had_the_flag()
--> Result<()> {
-    let release =
-        std::env::var_os("HOLDFAST_RELEASE_DIR").map(|dir| std::path::Path::new(&dir).join("debug/holdfast"));
-    let release = release.map(Binary::at).transpose()?;
+async fn a_member_that_only_had_the_flag_starts_without_it() -> Result<()> {
     let file = KeyFile::with(&[1])?;
-    let mut cluster = Cluster::start_with(2, &NodeOptions::default().with_level_max(4)).await?;
+    let mut cluster = Cluster::start(2).await?;
     restart_with(&mut cluster, 0, vec![file.flag()]).await?;
     put(&client(&cluster)?, "password", "secret").await?;
-    release.iter().for_each(|release| cluster.node_mut(0).set_binary(release));
     restart_with(&mut cluster, 0, Vec::new()).await?;
     restart_with(&mut cluster, 1, vec![file.flag()]).await?;
     let second = Client::builder([cluster.nodes()[1].api_url()]).build()?;
     let view = second.cluster_encryption().await?.value;
     ensure!(view.unfinished()[0].state == EncryptionState::NoKey, "{view:?}");
 
-    cluster.node_mut(0).set_binary(&Binary::locate()?);
     restart_with(&mut cluster, 0, vec![file.flag()]).await?;
-    ensure!(second.cluster_encryption().await?.value.key.is_none(), "a key has raised the level");
-    second.raise_cluster_level(5).await?;
     wait_complete(&cluster, 1).await?;
-    if let Some(release) = &release {
-        cluster.node_mut(0).set_binary(release);
-        fails_to_start(&mut cluster, 0, Vec::new(), 13).await?;
-        cluster.node_mut(0).set_binary(&Binary::locate()?);
-        restart_with(&mut cluster, 0, vec![file.flag()]).await?;
-    }
     check_value(&second, "password", "secret").await
 }

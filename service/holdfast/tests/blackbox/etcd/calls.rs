@@ -338,21 +338,13 @@ async fn the_newest_revision_can_be_watched_after_retention_has_dropped_everythi
 }
 
 #[tokio::test]
-async fn the_api_starts_once_every_member_supports_it_and_its_namespace_exists() -> Result<()> {
-    let mut cluster =
-        holdfast_tests::harness::Cluster::start_with(3, &NodeOptions::default().with_level_max(1)).await?;
-    // A member that does not respond counts as one of the first release.
-    cluster.node_mut(2).kill()?;
-    (0..3).for_each(|index| cluster.node_mut(index).lift_level_max());
-    cluster.node_mut(1).restart()?;
+async fn the_api_starts_once_its_namespace_exists() -> Result<()> {
     let args = vec!["--etcd-namespace".to_owned(), "apps".to_owned()];
-    cluster.node_mut(0).set_args(NodeOptions { args, env: Vec::new() }.with_etcd().args);
-    cluster.node_mut(0).restart()?;
-    cluster.wait_node_serving(0).await?;
+    let cluster =
+        holdfast_tests::harness::Cluster::start_with(1, &NodeOptions { args, env: Vec::new() }.with_etcd())
+            .await?;
     let etcd = client(&cluster, 0)?;
-    expect_error(put(&etcd, "a", "1", 0).await, Code::FailedPrecondition, "etcdserver: not capable")?;
-    cluster.node_mut(2).start()?;
-    let capable = poll("the cluster level", TIMEOUT, async || match put(&etcd, "a", "1", 0).await {
+    let capable = poll("the API", TIMEOUT, async || match put(&etcd, "a", "1", 0).await {
         Err(error) if error.message().contains("--etcd-namespace does not exist") => Polled::Ready(()),
         other => Polled::NotYet(format!("{other:?}")),
     });

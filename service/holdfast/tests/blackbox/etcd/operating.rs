@@ -63,15 +63,7 @@ async fn another_namespace_is_served_only_after_the_leases_of_the_former_have_en
 
 #[tokio::test]
 async fn a_new_member_does_not_serve_another_namespace_while_the_former_has_locks() -> Result<()> {
-    for level in [5, 6] {
-        add_member_with_another_namespace(level).await.with_context(|| format!("level {level}"))?;
-    }
-    Ok(())
-}
-
-async fn add_member_with_another_namespace(level: u32) -> Result<()> {
-    let mut cluster =
-        Cluster::start_with(1, &NodeOptions::default().with_etcd().with_level_max(level)).await?;
+    let mut cluster = Cluster::start_with(1, &NodeOptions::default().with_etcd()).await?;
     cluster.wait_etcd().await?;
     Shell::at(&cluster.endpoints())?.text(&["namespace", "create", "other"])?;
     let lease = super::grant(&client(&cluster, 0)?, 600).await?;

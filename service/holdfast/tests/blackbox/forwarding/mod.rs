@@ -312,10 +312,12 @@ async fn keepalive_after_early_grant(cluster: &mut Cluster) -> Result<()> {
 #[tokio::test]
 async fn locks_and_plain_writes_do_not_wait_for_writes_that_the_leader_holds_back() -> Result<()> {
     const ROUNDS: usize = 12;
-    let mut cluster = Cluster::start_with(3, &NodeOptions::default().with_level_max(1)).await?;
+    let env = vec![("HOLDFAST_SEEDED_BUG".to_owned(), "next-level".to_owned())];
+    let options = NodeOptions { args: Vec::new(), env }.with_level_max(holdfast_core::domain::FLOOR.0);
+    let mut cluster = Cluster::start_binary(&Binary::locate_seeded()?, 3, &options).await?;
     let leader = cluster.wait_leader().await?;
     let follower = NodeApi::of(&cluster, (leader + 1) % 3);
-    // A message needs a higher cluster level, so the leader waits for this member and then rejects the write.
+    // The key needs a higher cluster level, so the leader waits for this member and then rejects the write.
     cluster.node_mut((leader + 2) % 3).pause()?;
     let (rejected, mut rejections) = tokio::sync::mpsc::unbounded_channel();
     let mut writers = tokio::task::JoinSet::new();
@@ -324,7 +326,7 @@ async fn locks_and_plain_writes_do_not_wait_for_writes_that_the_leader_holds_bac
         let rejected = rejected.clone();
         writers.spawn(async move {
             for _ in 0..ROUNDS {
-                let put = api.http.put(format!("{}{CONFIG}/annotated?message=why", api.url)).body("1");
+                let put = api.http.put(format!("{}{CONFIG}/next-level/key", api.url)).body("1");
                 rejected.send(send(put).await?.status)?;
             }
             anyhow::Ok(())

@@ -6,7 +6,6 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use holdfast_api::client::{Client, WriteOptions};
-use holdfast_api::cluster::NodeId;
 use holdfast_tests::harness::{Cluster, NodeOptions};
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
@@ -32,7 +31,7 @@ const SEED: u64 = 20_260_302;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow: make test-all"]
 async fn one_of_two_concurrent_changes_wins_and_a_lagging_learner_is_not_promoted() -> Result<()> {
-    let mut cluster = Cluster::launch(3, &NodeOptions::default().with_level_max(1)).await?;
+    let mut cluster = Cluster::launch(3, &NodeOptions::default()).await?;
     let result = race(&mut cluster).await;
     result.map_err(|error| cluster.explain(error))
 }
@@ -40,11 +39,11 @@ async fn one_of_two_concurrent_changes_wins_and_a_lagging_learner_is_not_promote
 async fn race(cluster: &mut Cluster) -> Result<()> {
     cluster.bootstrap().await?;
     cluster.add_voter(1).await?;
-    let admin = MembershipAdmin::of(cluster);
-    for pair in 0..PAIRS {
-        two_at_once(&admin, pair).await?;
+    for _ in 0..PAIRS {
+        two_at_once(cluster).await?;
     }
 
+    let admin = MembershipAdmin::of(cluster);
     admin.make(2, TargetRole::Learner).await?;
     let own = admin.view(2).await?;
     cluster.node_mut(2).pause()?;
@@ -62,19 +61,18 @@ async fn race(cluster: &mut Cluster) -> Result<()> {
 }
 
 /// Sends two changes of the same membership to two nodes at once.
-async fn two_at_once(admin: &MembershipAdmin, pair: u64) -> Result<()> {
+async fn two_at_once(cluster: &Cluster) -> Result<()> {
+    let waiting = Cluster::launch(2, &NodeOptions::default()).await?;
+    let admin = MembershipAdmin::of(cluster);
     let (_, view) = admin.leader().await?;
     let expected = view.membership_log_id.clone().context("there is a membership")?;
     let members = view.members.len();
-    // No node listens there: at level 1, a learner need not respond to be added.
-    let absent = |number: u64| {
-        let mut own = view.clone();
-        own.this_node.id = NodeId(0xa000 + 2 * pair + number);
-        own.this_node.peer = "127.0.0.1:1".to_owned();
-        join_request(&own, TargetRole::Learner, expected.clone())
+    let join = async |index: usize| {
+        let mut own = MembershipAdmin::of(&waiting).view(index).await?;
+        own.this_node.name = format!("learner-{}", own.node_id);
+        anyhow::Ok(join_request(&own, TargetRole::Learner, expected.clone()))
     };
-    let one = absent(0);
-    let other = absent(1);
+    let (one, other) = (join(0).await?, join(1).await?);
     let (first, second) = tokio::join!(
         admin.send_to(0, |http, url| http.post(format!("{url}/members")).json(&one)),
         admin.send_to(1, |http, url| http.post(format!("{url}/members")).json(&other)),

@@ -2,14 +2,13 @@
 
 use anyhow::{Context, Result, ensure};
 use holdfast_api::cluster::SetAddressRequest;
-use holdfast_tests::harness::{Cluster, NodeOptions};
+use holdfast_tests::harness::{Cluster, NodeOptions, Relay};
 
 use crate::membership::admin::{MembershipAdmin, TargetRole, address_request};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_voter_that_cannot_reach_another_is_not_chosen_as_transfer_target() -> Result<()> {
-    // Only at level 1 can a node be added at an address at which it does not listen.
-    let cluster = Cluster::launch(3, &NodeOptions::default().with_level_max(1)).await?;
+    let cluster = Cluster::launch(3, &NodeOptions::default()).await?;
     let result = pass_over(&cluster).await;
     result.map_err(|error| cluster.explain(error))
 }
@@ -23,10 +22,12 @@ async fn pass_over(cluster: &Cluster) -> Result<()> {
     let [connected, partial] = views;
     admin.converge(&partial, TargetRole::Voter).await?;
 
-    // The membership has an address at which the other one does not listen, and only the leader is given the right one.
+    // The membership has an address at which the other one no longer listens, and only the leader is given the right one.
     let mut hidden = connected.clone();
     hidden.this_node.peer = connected.this_node.peer.replace("127.0.0.1", "127.0.0.2");
+    let relay = Relay::start(hidden.this_node.peer.parse()?, connected.this_node.peer.parse()?).await?;
     admin.converge(&hidden, TargetRole::Learner).await?;
+    drop(relay);
     let request = address_request(&connected, admin.view(0).await?.membership_log_id);
     let set = admin.set_address(0, connected.node_id, &SetAddressRequest { local: true, ..request }).await?;
     ensure!(set.status.is_success(), "{}", set.text());

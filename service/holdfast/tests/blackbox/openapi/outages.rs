@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use holdfast_tests::harness::openapi::{ApiOperation, SampleRequest};
-use holdfast_tests::harness::{Binary, Cluster, Metrics, Node, NodeOptions, Polled, Relay, Scratch, poll};
+use holdfast_tests::harness::{Binary, Cluster, Node, NodeOptions, Polled, Relay, Scratch, poll};
 use serde_json::{Value, json};
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpStream;
@@ -46,28 +46,12 @@ async fn check_unknown_outcome_and_no_leader(is_selected: fn(&ApiOperation) -> b
     };
     // A follower forwards to a paused leader only until its election timeout, so all requests must arrive within that.
     let args = ["--raft-election-ms-min=2000", "--raft-election-ms-max=2100"].map(str::to_owned).to_vec();
-    let mut cluster = Cluster::start_with(3, &NodeOptions { args, env: vec![] }.with_level_max(1))
+    let mut cluster = Cluster::start_with(3, &NodeOptions { args, env: vec![] })
         .await
         .unwrap_or_else(|error| panic!("{error:#}"));
     let leader = cluster.wait_leader().await.unwrap_or_else(|error| panic!("{error:#}"));
     let asked = (leader + 1) % 3;
     let other = (leader + 2) % 3;
-    cluster.node_mut(other).kill().unwrap_or_else(|error| panic!("{error:#}"));
-    let mut needing_level = routes_with_error("not-caught-up");
-    needing_level.retain(|route| route.path.starts_with("/v1/namespaces/"));
-    all_rejected(api(&cluster, asked), needing_level, 409, "not-caught-up").await;
-    // Below their level, the newest commands first ask the leader whether it knows them, and so would fail definitely.
-    cluster.node_mut(other).start().unwrap_or_else(|error| panic!("{error:#}"));
-    let raise = raw_request("POST", "/v1/cluster/level").json(&json!({ "level": 6 })).bytes();
-    let raised = poll("level 6", Duration::from_secs(20), async || {
-        let response = exchange(api(&cluster, leader), &raise).await.map(|response| response.status);
-        let metrics = Metrics::scrape(cluster.http(), &cluster.nodes()[asked].ops_url()).await;
-        match metrics.map(|metrics| metrics.value("holdfast_cluster_level", &[])) {
-            Ok(Some(level)) if level >= 6.0 => Polled::Ready(()),
-            _ => Polled::NotYet(format!("{response:?}")),
-        }
-    });
-    raised.await.unwrap_or_else(|error| panic!("{error:#}"));
     cluster.node_mut(other).kill().unwrap_or_else(|error| panic!("{error:#}"));
     // This opens the connection for forwarding, whose handshake a paused leader would not complete.
     sent(api(&cluster, asked), raw_request("GET", "/v1/namespaces")).await.expect(200);
@@ -95,32 +79,16 @@ async fn a_standby_does_not_serve_the_log() -> anyhow::Result<()> {
 }
 
 #[tokio::test]
-async fn the_operating_state_and_the_revision_change_only_once_all_members_have_level_5() -> anyhow::Result<()>
-{
-    let mut cluster = Cluster::start_with(3, &NodeOptions::default().with_level_max(4)).await?;
+async fn a_retired_cluster_renews_no_session() -> anyhow::Result<()> {
+    let cluster = Cluster::start(1).await?;
     let leader = cluster.wait_leader().await?;
     let address = api(&cluster, leader);
     let id = sent(address, raw_request("GET", "/v1/cluster")).await.value()["cluster_id"].clone();
-    let requests = || {
-        [
-            raw_request("POST", "/v1/cluster/revision").json(&json!({ "cluster_id": id, "revision": 1_000 })),
-            raw_request("POST", "/v1/cluster/state").json(&json!({ "cluster_id": id, "change": "retire" })),
-        ]
-    };
-    cluster.node_mut((leader + 1) % 3).kill()?;
-    for request in requests() {
-        sent(address, request).await.rejected(409, "not-caught-up");
-    }
-    cluster.node_mut((leader + 1) % 3).start()?;
-    let raise = raw_request("POST", "/v1/cluster/level").json(&json!({ "level": 5 }));
-    for request in [raise].into_iter().chain(requests()) {
-        let accepted = poll("the change", Duration::from_secs(20), async || {
-            match exchange(address, &request.bytes()).await.map(|response| response.status) {
-                Ok(200) => Polled::Ready(()),
-                other => Polled::NotYet(format!("{other:?}")),
-            }
-        });
-        accepted.await?;
+    for request in [
+        raw_request("POST", "/v1/cluster/revision").json(&json!({ "cluster_id": id, "revision": 1_000 })),
+        raw_request("POST", "/v1/cluster/state").json(&json!({ "cluster_id": id, "change": "retire" })),
+    ] {
+        sent(address, request).await.expect(200);
     }
     let keepalives = raw_request("POST", "/v1/keepalives").json(&json!({ "sessions": ["a", "b"] }));
     sent(address, keepalives).await.rejected(503, "no-leader");

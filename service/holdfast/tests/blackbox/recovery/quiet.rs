@@ -76,7 +76,7 @@ async fn the_automatic_period_is_the_longest_lease_and_an_administrator_can_end_
 
 #[tokio::test]
 async fn a_restore_without_the_flag_warns_and_keeps_its_behavior() -> Result<()> {
-    let options = NodeOptions::default().with_level_max(1);
+    let options = NodeOptions::default();
     let old = Cluster::start_with(1, &options).await?;
     let _held = client(&old)?.lock(NAMESPACE, "job").acquire().await?;
     let scratch = Scratch::new()?;
@@ -97,7 +97,6 @@ async fn a_restore_without_the_flag_warns_and_keeps_its_behavior() -> Result<()>
     let new = successor.start().await?;
     let client = client(&new)?;
     impatient(&client).lock(NAMESPACE, "job").acquire().await?;
-    ensure!(client.cluster_level().await?.value.level == 1);
     Ok(())
 }
 

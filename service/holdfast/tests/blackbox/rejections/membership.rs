@@ -14,7 +14,7 @@ struct MembershipFixture {
 
 impl MembershipFixture {
     async fn waiting(count: usize) -> Self {
-        let cluster = Cluster::launch(count, &NodeOptions::default().with_level_max(1)).await;
+        let cluster = Cluster::launch(count, &NodeOptions::default()).await;
         Self { cluster: cluster.unwrap_or_else(|error| panic!("{error:#}")) }
     }
 
@@ -43,6 +43,18 @@ impl MembershipFixture {
     async fn bootstrap(&self, index: usize, cluster_id: &str) -> RawResponse {
         let body = json!({ "node_id": self.id(index).await, "cluster_id": cluster_id });
         self.send(index, raw_request("POST", "/v1/cluster/bootstrap").json(&body)).await
+    }
+
+    /// Waits until the leader has noticed that a member is dead. Until then, that member counts as live.
+    async fn wait_unreachable(&self, leader: usize, id: &str) {
+        let noticed = poll("the leader to notice", Duration::from_secs(20), async || {
+            let view = self.view(leader).await;
+            let member =
+                view["members"].as_array().expect("members").iter().find(|member| member["id"] == id);
+            let health = member.map(|member| member["health"].clone()).unwrap_or_default();
+            if health == "unreachable" { Polled::Ready(()) } else { Polled::NotYet(health.to_string()) }
+        });
+        noticed.await.unwrap_or_else(|error| panic!("{error:#}"));
     }
 
     /// The request that adds a node with the identity and addresses that it reports.
@@ -152,9 +164,12 @@ async fn a_membership_change_needs_the_current_membership_and_never_loses_the_qu
     }
     assert_eq!(nodes.membership(0).await, first, "refused steps changed the membership");
 
-    // At level 1, a member that does not respond can be added, but never promoted.
+    // A learner that stops responding is never promoted.
+    let mut spare = MembershipFixture::waiting(1).await;
+    let own = spare.view(0).await["self"].clone();
+    let absent_id = own["id"].as_str().expect("an id");
     let absent = json!({
-        "id": absent_id, "name": "absent", "api": "127.0.0.1:1", "peer": "127.0.0.1:1", "gossip": "127.0.0.1:1",
+        "id": absent_id, "name": "absent", "api": own["api"], "peer": own["peer"], "gossip": own["gossip"],
         "role": "voter", "expected_membership_log_id": first,
     });
     for (member, bad) in
@@ -168,6 +183,8 @@ async fn a_membership_change_needs_the_current_membership_and_never_loses_the_qu
     nodes.send(0, raw_request("POST", "/v1/cluster/members").json(&absent)).await.expect(200);
     let second = nodes.membership(0).await;
     assert_ne!(first, second);
+    spare.cluster.node_mut(0).kill().unwrap_or_else(|error| panic!("{error:#}"));
+    nodes.wait_unreachable(0, absent_id).await;
     nodes.send(0, promote(absent_id, &first)).await.rejected(412, "membership-changed");
     // The change completes once its entry is known to be committed, a moment after the response.
     let rejected = poll("the change to be finished", Duration::from_secs(5), async || {
@@ -208,15 +225,7 @@ async fn a_membership_change_needs_the_current_membership_and_never_loses_the_qu
     let others: Vec<usize> = (0..3).filter(|index| *index != leader).collect();
     let [down, up] = others.as_slice() else { panic!("two followers expected: {others:?}") };
     nodes.cluster.node_mut(*down).kill().unwrap_or_else(|error| panic!("{error:#}"));
-    // Wait until the leader has noticed; until then the dead node counts as live.
-    let noticed = poll("the leader to notice", Duration::from_secs(20), async || {
-        let view = nodes.view(leader).await;
-        let member =
-            view["members"].as_array().expect("members").iter().find(|member| member["id"] == ids[*down]);
-        let health = member.map(|member| member["health"].clone()).unwrap_or_default();
-        if health == "unreachable" { Polled::Ready(()) } else { Polled::NotYet(health.to_string()) }
-    });
-    noticed.await.unwrap_or_else(|error| panic!("{error:#}"));
+    nodes.wait_unreachable(leader, &ids[*down]).await;
     let before = nodes.membership(leader).await;
     nodes.send(leader, remove(&ids[*up], &before)).await.rejected(409, "would-lose-quorum");
     let transfer = |to: &str| raw_request("POST", "/v1/cluster/transfer-leader").json(&json!({ "to": to }));

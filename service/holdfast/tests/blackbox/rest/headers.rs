@@ -89,21 +89,6 @@ async fn a_forwarded_prefix_goes_before_links_only_if_it_is_a_plain_path() {
 }
 
 #[tokio::test]
-async fn a_request_forwarded_to_another_node_is_not_applied() {
-    let fixture = RestFixture::shared().await;
-    let [follower, leader] = fixture.both().await;
-    let target = "/v1/namespaces/default/config/passed-on";
-    let pass_on_to = |node: &str| {
-        let write = raw_request("PUT", target).header("Holdfast-Forwarded", follower.node_id());
-        write.header("Holdfast-Forwarded-To", node).body("x")
-    };
-    // As if the leader's address had belonged to another node a moment ago.
-    leader.send(pass_on_to("00000000000000ab")).await.rejected(503, "no-leader");
-    leader.send(raw_request("GET", target)).await.rejected(404, "key-not-found");
-    leader.send(pass_on_to(leader.node_id())).await.expect(201);
-}
-
-#[tokio::test]
 async fn every_error_code_has_a_page_on_every_node() {
     let fixture = RestFixture::shared().await;
     let codes = "invalid-json invalid-field invalid-name invalid-header future-revision unauthenticated forbidden \

@@ -158,17 +158,6 @@ async fn a_holder_that_the_cli_ends_has_its_lock_delay_and_maintenance_waits_for
 }
 
 #[tokio::test]
-async fn a_minimum_hold_that_could_not_be_lifted_lasts_at_most_an_hour() -> Result<()> {
-    let cluster = Cluster::start_with(1, &NodeOptions::default().with_level_max(4)).await?;
-    let client = Client::new(cluster.endpoints())?;
-    let request = client.lock("default", "daily").wait(Duration::from_secs(30));
-    let long = Box::pin(request.clone().min_hold(Duration::from_secs(3_601)).acquire()).await;
-    ensure!(long.as_ref().is_err_and(|error| error.to_string().contains("cluster level 5")), "{long:?}");
-    Box::pin(request.min_hold(Duration::from_secs(3_600)).acquire()).await?;
-    Ok(())
-}
-
-#[tokio::test]
 async fn the_wait_for_the_holders_of_a_closed_lock_outlasts_an_outage() -> Result<()> {
     const TIMEOUT: Duration = Duration::from_secs(60);
     let mut cluster = Cluster::start(1).await?;

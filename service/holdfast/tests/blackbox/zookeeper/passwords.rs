@@ -178,14 +178,13 @@ async fn the_admin_token_repairs_an_acl_on_an_open_cluster() -> Result<()> {
 }
 
 #[tokio::test]
-async fn a_token_beside_a_certificate_needs_level_5_only_for_an_acl() -> Result<()> {
-    let cluster = start_secured(1, AccessMode::Enforced, &["--max-cluster-level=4"]).await?;
+async fn an_acl_names_the_certificate_of_a_client_that_has_a_token_too() -> Result<()> {
+    let cluster = start_secured(1, AccessMode::Enforced, &[]).await?;
     cluster.bind("cn:app", "user", Some("zookeeper")).await?;
     let token = user(&cluster, "app").await?;
     let mut client = connect_tls(&cluster, 0, Some("app"), new_session()).await?;
     client.run(login(&token)).await?;
     client.run(Request { acl: only("world", "anyone"), ..Request::create("/open", "", 0) }).await?;
-    cluster.admin()?.raise_cluster_level(5).await?;
     client.run(Request { acl: only("auth", ""), ..Request::create("/own", "", 0) }).await?;
     ensure!(client.run(Request::new(Op::GetAcl, "/own")).await?.acl == only("holdfast", "cn:app"));
     Ok(())

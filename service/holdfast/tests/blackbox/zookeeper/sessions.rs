@@ -152,7 +152,7 @@ async fn the_last_frame_before_a_connection_closes_renews_its_session() -> Resul
 }
 
 #[tokio::test]
-async fn a_ttl_node_ends_by_itself_and_needs_its_level() -> Result<()> {
+async fn a_ttl_node_ends_by_itself() -> Result<()> {
     let ttl_node = Request { ttl_ms: 300, ..Request::create("/ttl", "", flags::TTL) };
     let (_cluster, servers) = start(2).await?;
     let mut client = connect(servers[1]).await?;
@@ -163,9 +163,5 @@ async fn a_ttl_node_ends_by_itself_and_needs_its_level() -> Result<()> {
         ensure!(timeout(TIMEOUT, client.event()).await??.kind == kind);
     }
     ensure!(began.elapsed() >= Duration::from_millis(300));
-
-    let older = Cluster::start_with(1, &NodeOptions::default().with_zookeeper().with_level_max(5)).await?;
-    let mut client = connect(older.wait_zookeeper().await?[0]).await?;
-    ensure!(client.call(ttl_node).await?.error == Code::UNIMPLEMENTED);
     Ok(())
 }

@@ -86,10 +86,6 @@ impl Operation for Enqueue {
         Lane::Write
     }
 
-    fn level(&self) -> Level {
-        self.acquisition.command().level()
-    }
-
     async fn execute(&self, leader: &Service, requester: &Requester) -> Result<Revised<Acquired>> {
         let command = self.acquisition.command();
         if self.request.is_some() && leader.raft.read(|view| view.is_repeated_claim(&command))? {
@@ -184,10 +180,6 @@ impl Operation for Requeue {
 
     fn lane(&self) -> Lane {
         Lane::Write
-    }
-
-    fn level(&self) -> Level {
-        self.enqueue.level()
     }
 
     async fn execute(&self, leader: &Service, requester: &Requester) -> Result<Revised<Acquired>> {

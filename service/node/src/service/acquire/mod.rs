@@ -15,8 +15,8 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use holdfast_core::access::Policy;
 use holdfast_core::domain::{
-    Acquire, AcquireSet, ClaimOwner, ClaimRef, ClaimState, Command, EndReason, Holder, IfHeld, Level,
-    LockCommand, LockRef, LockSetState, Rejection, WaitRef,
+    Acquire, AcquireSet, ClaimOwner, ClaimRef, ClaimState, Command, EndReason, Holder, IfHeld, LockCommand,
+    LockRef, LockSetState, Rejection, WaitRef,
 };
 use holdfast_core::{ClaimId, FencingToken, LockName, Revision, SessionId};
 use holdfast_runtime::serving::Work;
@@ -29,7 +29,6 @@ use self::leader::{OpenRequest, WaitProgress};
 use crate::service::read::StateAt;
 use crate::service::request::AccessRequest;
 use crate::service::route::{Effect, Executor};
-use crate::service::write::Propose;
 use crate::service::{Caller, Result, Revised, Service, ServiceError};
 use crate::waits::{RENEW_PERIOD, Waiter};
 
@@ -95,6 +94,15 @@ pub enum Positions {
 }
 
 impl Acquisition {
+    /// Adds the claims that a wait in an existing session keeps. Without them, it keeps all claims of the session.
+    #[must_use]
+    pub fn while_holding(self, claims: Option<BTreeSet<ClaimId>>) -> Self {
+        match claims {
+            Some(claims) => Self::Holding(Box::new(self), claims),
+            None => self,
+        }
+    }
+
     /// Returns the claim; for a lock set, the one that stands for the whole set.
     pub fn claim(&self) -> ClaimRef {
         match self {
@@ -216,19 +224,6 @@ fn ended(reason: EndReason, token: Option<FencingToken>) -> ServiceError {
 }
 
 impl Service {
-    /// Returns whether the leader may run the first release, to which a client's request is relayed as a whole.
-    pub fn may_relay(&self) -> bool {
-        self.raft.cluster_level() <= Level::FIRST
-    }
-
-    /// Adds the claims that a wait in an existing session keeps. Below the level for that, it keeps all of them.
-    pub fn while_holding(&self, acquisition: Acquisition, claims: Option<BTreeSet<ClaimId>>) -> Acquisition {
-        match claims.filter(|_| self.raft.cluster_level() >= Level::SUSPENSION) {
-            Some(claims) => Acquisition::Holding(Box::new(acquisition), claims),
-            None => acquisition,
-        }
-    }
-
     /// Acquires locks, or returns what became of an earlier request with the same claim id. Waits as long as the acquisition
     /// asks for. The result is [`Acquired::Queued`] only if it also asks to keep waiting.
     pub async fn acquire(&self, caller: &Caller, acquisition: Acquisition) -> Result<Revised<Acquired>> {
@@ -280,18 +275,11 @@ impl Service {
         &self,
         caller: &Caller,
         executor: Executor,
-        mut enqueue: Enqueue,
+        enqueue: Enqueue,
         released: Option<&ClaimRef>,
     ) -> Result<Revised<Acquired>> {
-        if let Some(released) = released {
-            let both = Requeue { released: released.clone(), enqueue };
-            match Box::pin(self.call(caller, executor, &both)).await {
-                // The leader runs an older release and has executed neither part, so they can be sent one by one.
-                Err(ServiceError::Unsupported) => enqueue = both.enqueue,
-                result => return result,
-            }
-            let release = Propose::new(Command::Release { claim: both.released }, None);
-            Box::pin(self.call(caller, executor, &release)).await?;
+        if let Some(released) = released.cloned() {
+            return Box::pin(self.call(caller, executor, &Requeue { released, enqueue })).await;
         }
         self.call(caller, executor, &enqueue).await
     }

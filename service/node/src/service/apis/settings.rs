@@ -1,7 +1,7 @@
 //! Compares the flags that must be the same on all members.
 //!
 //! Two members that serve different namespaces would each grant the same lock, so a node serves an API only once it has compared
-//! that flag. Other differences make requests fail on some members, and are only reported. From cluster level 6 on, apply
+//! that flag. Other differences make requests fail on some members, and are only reported. Apply
 //! also refuses a second namespace, which covers the members that cannot reach each other.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,7 +28,7 @@ const PROBLEM_PERIOD: Duration = Duration::from_secs(1);
 const USUAL_PERIOD: Duration = Duration::from_secs(5);
 /// The time that a member has to respond.
 const SETTINGS_TIMEOUT: Duration = Duration::from_secs(1);
-/// The start of the keys `warning NUMBER CAUSE`. No flag has it, so an earlier release ignores them.
+/// The start of the keys `warning NUMBER CAUSE`. No flag has it.
 const WARNING: &str = "warning ";
 
 /// The report of one member. Its keys are texts, so that later versions can add some.
@@ -172,10 +172,7 @@ impl Service {
         let mut has_compared = false;
         loop {
             self.wait_for_leadership(|status| status.leader.is_some()).await;
-            // A cluster without any of these features may have members of the first release, which lack the call.
-            let is_needed = self.raft.cluster_level() >= holdfast_core::domain::Level::ETCD
-                || !flags_of(&self.config).is_empty();
-            has_compared |= !is_needed || Box::pin(self.compare_once()).await;
+            has_compared |= Box::pin(self.compare_once()).await;
             let mut problems = self.api_problems();
             problems.retain(|problem| problem.id == api_id(self.node_id));
             problems.extend(self.setting_problems());
@@ -200,11 +197,8 @@ impl Service {
         let status = self.raft.status();
         let members = &status.membership.members;
         let calls = members.keys().filter(|node| **node != self.node_id).map(|node| async move {
-            match tokio::time::timeout(SETTINGS_TIMEOUT, self.call_member(*node, &GetSettings)).await.ok()? {
-                Ok(settings) => Some((*node, settings)),
-                Err(ServiceError::Unsupported) => Some((*node, Settings::default())),
-                Err(_) => None,
-            }
+            let settings = tokio::time::timeout(SETTINGS_TIMEOUT, self.call_member(*node, &GetSettings));
+            Some((*node, settings.await.ok()?.ok()?))
         });
         let responses: BTreeMap<_, _> = join_all(calls).await.into_iter().flatten().collect();
         let has_leader =

@@ -155,7 +155,7 @@ impl Service {
             let rollout = releases.rollout.as_ref().filter(|rollout| rollout.release == revision);
             let places = Places::from(&cohort);
             let is_unfixed = rollout.is_some_and(|rollout| places.step < rollout.begun);
-            let has_room = self.raft.cluster_level() >= Level::HOLDS && places.holders.len() < PLACES_MAX;
+            let has_room = places.holders.len() < PLACES_MAX;
             Ok(Assigned {
                 revision: revision.as_u64(),
                 name: releases.get(revision).map(|release| release.name.clone()).unwrap_or_default(),

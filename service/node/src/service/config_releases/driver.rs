@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use holdfast_core::access::Requester;
 use holdfast_core::domain::{
-    Cohort, Command, HistoryCommand, Level, ReleaseAction, ReleaseCommand, Releases, Rollout, RolloutAction,
+    Cohort, Command, HistoryCommand, ReleaseAction, ReleaseCommand, Releases, Rollout, RolloutAction,
     RolloutOptions, RolloutProgress,
 };
 use holdfast_core::{LogTime, Revision};
@@ -36,15 +36,13 @@ pub(super) struct DrivenRollout {
     start: Option<(Revision, LogTime)>,
     began: Option<Instant>,
     tally: Tally,
-    /// The places below level 5, where they are not replicated.
-    places: Places,
-    /// The number of its step, and when this leader first saw that. Below level 5, no other start is known.
+    /// The number of its step, and when this leader first saw that. A rollout that began at level 4 has no other start.
     step: Option<(usize, LogTime)>,
     pub(super) deadline: LogTime,
     pub(super) waiting_for: Option<String>,
 }
 
-/// The rows of a rollout that its cluster level may lack.
+/// The rows beside a rollout. One that began at level 4 lacks the first two.
 struct Stored {
     start: Option<LogTime>,
     progress: Option<RolloutProgress>,
@@ -167,11 +165,8 @@ impl Service {
         driven.deadline = progress.step_began.after_ms(deadline_ms);
         let step_age = Duration::from_millis(time.ms_since(progress.step_began));
         let step_began = Instant::now().checked_sub(step_age).unwrap_or(now);
-        let is_replicated = self.raft.cluster_level() >= Level::HOLDS;
-        // Below level 5, the first reports can precede the time at which this leader saw the step.
-        let margin = if is_replicated { Duration::ZERO } else { SWEEP_PERIOD };
-        let began = *driven.began.get_or_insert(step_began.checked_sub(margin).unwrap_or(step_began));
-        let places = if is_replicated { Places::from(&progress.cohort) } else { driven.places.clone() };
+        let began = *driven.began.get_or_insert(step_began);
+        let places = Places::from(&progress.cohort);
         let mut tally = std::mem::take(&mut driven.tally);
 
         let mut consumers = registry.of(id);
@@ -188,7 +183,6 @@ impl Service {
             rollout,
             options,
             places: &places,
-            is_replicated,
             has_current: releases.current.is_some(),
             consumers: &consumers,
             is_complete: registry.is_complete(&id.0),
@@ -228,15 +222,12 @@ impl Service {
                     .entry(id.clone())
                     .and_modify(|driven| driven.waiting_for = Some(what));
             }
-            Decision::SetPlaces(places) if self.raft.cluster_level() < Level::HOLDS => {
-                self.registry().rollouts.entry(id.clone()).and_modify(|driven| driven.places = places);
-                self.consumers.reported.notify_one();
-            }
             Decision::SetPlaces(places) => {
                 propose(ReleaseAction::SetCohort { seen, cohort: Cohort::from(&places) }).await?;
             }
-            Decision::Advance(rank) => {
-                let revision = propose(ReleaseAction::Rollout(RolloutAction::Advance { seen, rank })).await?;
+            Decision::Advance => {
+                let advance = RolloutAction::Advance { seen, rank: None };
+                let revision = propose(ReleaseAction::Rollout(advance)).await?;
                 if is_last_step {
                     counters.completed.inc();
                     self.audit.record_rollout_end(&resource, release, revision, None);

@@ -99,23 +99,19 @@ impl Service {
         let audited = self.authorize(caller, AccessRequest::Write(&plain.command)).await?;
 
         let written = async {
-            // The plain command has no settings, so a request with one must fail below its level.
-            let has_options = options != RolloutOptions::default();
-            if let Some(action) = command.action.rollout().cloned()
-                && (self.raft.cluster_level() >= Level::HOLDS || deadline_ms.is_some() || has_options)
-            {
+            if let Some(action) = command.action.rollout().cloned() {
                 let author = subject.map(|subject| Author {
                     subject,
                     name: caller.authenticated.name.as_deref().map(str::to_owned),
                 });
-                command.action = if has_options {
+                command.action = if options != RolloutOptions::default() {
                     ReleaseAction::WithOptions { action, author, deadline_ms, options }
                 } else {
                     ReleaseAction::Recorded { action, author, deadline_ms }
                 };
-                return self.write_on_leader(caller, &proposal(command)).await;
+                return self.on_leader(caller, &proposal(command)).await;
             }
-            self.write_on_leader(caller, &plain).await
+            self.on_leader(caller, &plain).await
         };
 
         let result = written.await.and_then(|Revised { value, revision }| {

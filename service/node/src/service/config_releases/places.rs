@@ -1,6 +1,6 @@
 //! The places of a rollout's step, as far as a new leader must know them.
 //!
-//! They are stored in a [`Cohort`], whose layout is frozen, so that the rule also holds in a cluster that stays at level 5.
+//! They are stored in a [`Cohort`], whose layout is frozen.
 
 use std::collections::BTreeSet;
 
@@ -49,7 +49,7 @@ pub(super) struct Places {
 impl From<&Cohort> for Places {
     fn from(cohort: &Cohort) -> Self {
         let selected = Self { holders: cohort.ranks.clone(), rank_max: cohort.rank_max, ..Self::default() };
-        // The notes of a 0.3.0 leader have no counts.
+        // Notes that were stored at level 5 can lack the counts.
         let Some(counts) = cohort.notes.range(..COUNTS_END).next() else { return selected };
         let count = |(at, bits): (u32, u32)| usize::try_from(counts >> at & ((1 << bits) - 1)).unwrap_or(0);
         Self {

@@ -35,7 +35,7 @@ impl StateAt<'_> {
             releases.kept.iter().rev().take(releases_max).map(|it| release_view(it, self.now)).collect();
         if let Some(withdrawal) = &releases.withdrawal {
             status.withdrawn = Some(withdrawal.release.clone());
-            // Version 0.2.0 stored the consumer's error, which may quote a value.
+            // A reason that was stored at level 4 is the consumer's error, which may quote a value.
             let shortened =
                 withdrawal.reason.split_once(" failed: ").map(|(name, _)| format!("{name} failed"));
             status.withdrawn_because = shortened.or_else(|| Some(withdrawal.reason.clone()));

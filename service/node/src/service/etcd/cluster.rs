@@ -51,14 +51,13 @@ pub struct EtcdMember {
 }
 
 impl Service {
-    /// Returns whether the cluster level allows the etcd API, and a new cluster has its defaults (`adopt_etcd_defaults`). After
+    /// Returns whether this node has a store, and a new cluster has its defaults (`adopt_etcd_defaults`). After
     /// a first write, it would no longer get them.
     pub fn is_etcd_ready(&self) -> bool {
         if self.was_etcd_ready.load(Ordering::Relaxed) {
             return true;
         }
-        let is_ready = self.raft.cluster_level() >= Level::ETCD
-            && self.raft.read(|view| view.is_new_to_etcd()) == Ok(false);
+        let is_ready = self.raft.is_founded() && self.raft.read(|view| view.is_new_to_etcd()) == Ok(false);
         self.was_etcd_ready.fetch_or(is_ready, Ordering::Relaxed);
         is_ready
     }
@@ -137,29 +136,21 @@ impl Service {
                     return self.has_caught_up.store(true, Ordering::SeqCst);
                 }
                 Err(ServiceError::Cluster(_, why)) => self.set_setup_failure(Api::Etcd, Some(why)),
-                Err(ServiceError::Unsupported) => {
-                    self.set_setup_failure(Api::Etcd, Some("the leader runs an older version".to_owned()));
-                }
                 Err(error) => tracing::debug!(?error, "failed to record the etcd URL; retrying"),
             }
             tokio::time::sleep(ADVERTISE_PAUSE).await;
         }
     }
 
-    /// Makes compactions free old versions, if the cluster is new. One at level 3 cannot do that.
+    /// Makes compactions free old versions, if the cluster is new.
     pub(in crate::service) async fn adopt_etcd_defaults(&self) -> Result<()> {
         let is_new = || self.raft.read(|view| view.is_new_to_etcd());
         if !is_new()? {
             return Ok(());
         }
-        // This node may lag. Unlike a read, this also tells a leader that is too old.
+        // This node may lag.
         self.reach(self.propose_own(&Propose::new(Command::Tick, None)).await?.revision).await?;
-        // Until the cluster has a level for the API, it is not known which one it will get.
-        self.raft
-            .require_level(Level::ETCD)
-            .await
-            .map_err(|why| ServiceError::of_proposal(why.into(), false))?;
-        if self.raft.cluster_level() < Level::HISTORY || !is_new()? {
+        if !is_new()? {
             return Ok(());
         }
         let retention = Some(Retention { etcd_compact_frees: Some(true), ..Retention::default() });

@@ -8,14 +8,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use holdfast_core::domain::Level;
 use holdfast_core::{NodeId, Revision};
 use holdfast_peer::CallChannel;
 use holdfast_raft::{ForwardError, Handle};
 use holdfast_runtime::batch_window::{BatchLimits, BatchWindow};
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, oneshot};
-use tokio::time::Instant;
 
 use crate::service::forward::{BatchResults, ForwardedCall, ResponseChunk, encode, encode_operation};
 use crate::service::read::{FollowerReadIndex, ReadIndex};
@@ -25,8 +23,6 @@ use crate::service::route::ATTEMPT_TIMEOUT;
 const BATCH_OPERATIONS_MAX: usize = 256;
 /// The batches of small writes that overlap in one lane.
 const OVERLAPPING_BATCHES_MAX: usize = 64;
-/// A leader of an earlier level may run only 64 calls at once. Renewals would then wait behind the overlapping batches.
-const OVERLAP_LEVEL: Level = Level(6);
 /// A batch takes no further operation once it has this many bytes.
 const BATCH_BYTES_MAX: usize = 1 << 20;
 /// A larger operation shares no batch with small writes.
@@ -35,8 +31,6 @@ const SMALL_OPERATION_BYTES_MAX: usize = 64 << 10;
 const BULK_BYTES_MAX: usize = 4 << 20;
 /// How often a batch yields to the requests that are ready to join it.
 const GATHER_YIELDS_MAX: usize = 16;
-/// How long a leader without forwarding is not asked again. It may be upgraded and lead again in the same term.
-const UNSUPPORTED_PAUSE: Duration = Duration::from_secs(1);
 /// Renewals without a response are repeated on the control connection after this time.
 const RENEWAL_REPEAT_DELAY: Duration = Duration::from_millis(250);
 
@@ -53,7 +47,7 @@ pub(in crate::service) enum Lane {
     Lock,
     /// Other writes that only wait for their commit.
     Write,
-    /// Writes that are large, or that the leader must first validate or raise the cluster level for.
+    /// Writes that are large, or that the leader must first validate, or ask its members about.
     Bulk,
     /// Reads of one lock or session on the leader. They are not batched.
     LockQuery,
@@ -80,9 +74,9 @@ impl Lane {
         }
     }
 
-    fn batch_limits(self, level: Level) -> BatchLimits {
+    fn batch_limits(self) -> BatchLimits {
         let (immediate, _) = self.limits();
-        let overlaps = matches!(self, Self::Release | Self::Lock | Self::Write) && level >= OVERLAP_LEVEL;
+        let overlaps = matches!(self, Self::Release | Self::Lock | Self::Write);
         BatchLimits::new(immediate, if overlaps { OVERLAPPING_BATCHES_MAX } else { immediate })
     }
 
@@ -124,7 +118,6 @@ pub(super) struct LeaderLink {
     lanes: [Mutex<LaneQueue>; Lane::COUNT],
     windows: [BatchWindow; Lane::COUNT],
     bulk_bytes: Semaphore,
-    unsupported_until: Mutex<Option<Instant>>,
 }
 
 impl LeaderLink {
@@ -136,7 +129,6 @@ impl LeaderLink {
             lanes: Default::default(),
             windows: Default::default(),
             bulk_bytes: Semaphore::new(BULK_BYTES_MAX),
-            unsupported_until: Mutex::default(),
         }
     }
 
@@ -147,10 +139,6 @@ impl LeaderLink {
         operation: Bytes,
         request_id: Option<String>,
     ) -> Forwarded {
-        if self.unsupported_until.lock().is_some_and(|until| Instant::now() < until) {
-            return Err(ForwardError::Unsupported);
-        }
-
         let is_large = operation.len() > SMALL_OPERATION_BYTES_MAX;
         let lane = if is_large && matches!(lane, Lane::Lock | Lane::Write) { Lane::Bulk } else { lane };
         // The permit is held until the response arrives. Its size is capped, or a larger operation would never get one.
@@ -181,7 +169,7 @@ impl LeaderLink {
 
     async fn send_batch(self: Arc<Self>, lane: Lane) {
         let window = &self.windows[lane as usize];
-        window.wait(lane.batch_limits(self.raft.cluster_level())).await;
+        window.wait(lane.batch_limits()).await;
         self.gather(lane).await;
         let (mut operations, request_ids, results): (Vec<_>, Vec<_>, Vec<_>) =
             self.take_batch(lane).into_iter().collect();
@@ -261,9 +249,6 @@ impl LeaderLink {
             result = self.send(CallChannel::Append, batch) => result,
             Ok(chunk) = repeated, if lane == Lane::Lease => Ok(chunk),
         };
-        if matches!(first, Err(ForwardError::Unsupported)) {
-            *self.unsupported_until.lock() = Some(Instant::now() + UNSUPPORTED_PAUSE);
-        }
         let ResponseChunk { bytes, mut remainder } = first?;
         let mut response = Vec::from(bytes);
         while let Some(id) = remainder {

@@ -6,8 +6,7 @@
 //! ```
 //!
 //! An operation is a tag and its postcard encoding, so the types that it contains are frozen: a change needs a new tag. A
-//! leader that lacks a tag responds with [`ServiceError::Unsupported`]. So does, in effect, a leader of the first release,
-//! which lacks the whole peer call.
+//! leader that lacks a tag responds with [`ServiceError::Unsupported`].
 //!
 //! The node that received the request has authenticated it, and sends the requester ahead of the operation unless that is
 //! [`Requester::ANONYMOUS`]. The leader trusts its peers, as Raft does.
@@ -23,14 +22,12 @@ mod serve;
 mod wire_test;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use holdfast_core::access::Requester;
-use holdfast_core::domain::Level;
 use holdfast_core::{NodeId, Revision};
-use holdfast_raft::{ForwardError, LevelUnsupported, ProposeError};
+use holdfast_raft::ForwardError;
 use holdfast_runtime::seeded_bugs::{self, SeededBug};
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
@@ -52,8 +49,6 @@ pub(super) const NO_RESPONSE: &str = "the request was forwarded to the leader, b
 const REQUESTER_TAG: u8 = 0;
 /// The tag of a term, which a requester or an operation follows.
 const TERM_TAG: u8 = 0xff;
-/// The highest tag of a write in the release that accepts no term. If a leader rejects a later write, it lacks that operation.
-const LAST_TAG_WITHOUT_TERM: u8 = 17;
 
 /// A type that has a tag on the wire. Only this module can assign one.
 pub trait Tagged: Serialize + DeserializeOwned + Send + Sync {
@@ -70,11 +65,6 @@ pub(super) trait Operation: Tagged {
     fn effect(&self) -> Effect;
 
     fn lane(&self) -> Lane;
-
-    /// Returns the cluster level that its command needs.
-    fn level(&self) -> Level {
-        Level::FIRST
-    }
 
     /// Returns whether the leader has work to do before it can propose it, as far as this node can tell.
     fn needs_preparation(&self, _node: &Service) -> bool {
@@ -268,7 +258,6 @@ fn decode_result<O: Operation>(
             Ok(result) => return (result, Some(revision)),
             Err(_) => unknown("this node cannot decode the leader's response"),
         },
-        Err(ForwardError::Unsupported) => ServiceError::Unsupported,
         Err(ForwardError::NoResponse) => unknown(NO_RESPONSE),
         Err(ForwardError::NotSent) => {
             ServiceError::no_leader("cannot connect to the leader; nothing was changed")
@@ -284,15 +273,6 @@ pub(crate) struct Forwarder {
     /// to its successor.
     link: Mutex<Option<Arc<LeaderLink>>>,
     remainders: Remainders,
-    /// The latest term whose leader runs a release that does not accept a term with an operation.
-    unchecked_term: AtomicU64,
-}
-
-impl Forwarder {
-    /// Returns whether an operation that was sent in this term cannot execute in a later one.
-    pub(super) fn is_bound_to(&self, term: u64) -> bool {
-        self.unchecked_term.load(Ordering::SeqCst) < term
-    }
 }
 
 impl Service {
@@ -306,11 +286,6 @@ impl Service {
         match executor {
             Executor::Local(_) => operation.execute(self, caller.requester()).await,
             Executor::Remote { node, term, .. } => {
-                let level = operation.level();
-                if level >= Level::HOLDS && level > self.raft.cluster_level() {
-                    Box::pin(self.check_leader_level(node, level)).await?;
-                }
-
                 let mut lane = operation.lane();
                 if lane == Lane::Write && operation.needs_preparation(self) {
                     lane = Lane::Bulk;
@@ -329,14 +304,6 @@ impl Service {
                 result
             }
         }
-    }
-
-    /// Checks that the leader can decode a command. Otherwise it would reject it as it rejects a term that it does not know.
-    async fn check_leader_level(&self, leader: NodeId, level: Level) -> Result<()> {
-        let silent = || ServiceError::no_leader("the leader did not respond; nothing was changed");
-        let report = self.raft.level_report_of(leader).await.ok_or_else(silent)?;
-        LevelUnsupported::check(level, [report])
-            .map_err(|why| ServiceError::of_proposal(ProposeError::LevelUnsupported(why), false))
     }
 
     /// Sends an operation to the leader once. Also returns the leader's revision, if it responded.
@@ -360,21 +327,11 @@ impl Service {
         requester: &Requester,
         request_id: Option<String>,
     ) -> (Result<O::Output>, Option<Revision>) {
-        // This repeats at most once, without the term. That is safe, because `Unsupported` means that nothing was executed.
-        loop {
-            let is_bound = operation.effect() != Effect::ReadOnly && self.forwarder.is_bound_to(term);
-            let mut request = encode_request(requester, operation);
-            if is_bound && !seeded_bugs::active(SeededBug::ForwardNotBoundToTerm) {
-                request = with_term(term, &request);
-            }
-            let response = self.link(leader, term).call(lane, request, request_id.clone()).await;
-            match decode_result(operation, response) {
-                (Err(ServiceError::Unsupported), _) if is_bound && O::TAG <= LAST_TAG_WITHOUT_TERM => {
-                    self.forwarder.unchecked_term.fetch_max(term, Ordering::SeqCst);
-                }
-                result => return result,
-            }
+        let mut request = encode_request(requester, operation);
+        if operation.effect() != Effect::ReadOnly && !seeded_bugs::active(SeededBug::ForwardNotBoundToTerm) {
+            request = with_term(term, &request);
         }
+        decode_result(operation, self.link(leader, term).call(lane, request, request_id).await)
     }
 
     /// Sends an operation that needs no leader to another member, once.

@@ -103,7 +103,7 @@ impl Service {
         let bind = async {
             let schema = schema.clone();
             self.validators.run(&namespace, move |workers| workers.compile(schema)).await?;
-            self.write_on_leader(caller, &write).await
+            self.on_leader(caller, &write).await
         };
         let Revised { value, revision } = audited.finish(bind.await)?;
         let Success::SchemaSet { revision: Some(bound_at), existed } = value else {
@@ -178,7 +178,7 @@ impl Service {
 
     /// Returns whether a schema may apply to a value of the command. It costs one point read.
     pub(super) fn may_have_schema(&self, command: &Command) -> Result<bool> {
-        let Some(namespace) = command.written_namespace().filter(|_| self.is_policy_ready()) else {
+        let Some(namespace) = command.written_namespace() else {
             return Ok(false);
         };
         let schemas = self.raft.read(|view| view.schema_revisions(namespace))?;

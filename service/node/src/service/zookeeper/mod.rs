@@ -144,7 +144,6 @@ impl Service {
             let reason = match Box::pin(creating).await {
                 Ok(_) => return self.set_setup_failure(Api::Zookeeper, None),
                 Err(ServiceError::Cluster(_, why)) => why,
-                Err(ServiceError::Unsupported) => "the leader runs an older version".to_owned(),
                 Err(ServiceError::Rejected(why)) if *why != Rejection::NotFounded => {
                     if let Rejection::Tree(why) = *why { why.to_string() } else { format!("{why:?}") }
                 }
@@ -165,7 +164,6 @@ impl Service {
             tokio::time::sleep_until(next_tick(period)).await;
             let mut pacer = holdfast_raft::Pacer::new(&self.raft);
             while self.raft.status().leading.is_some()
-                && self.raft.cluster_level() >= Level::HISTORY
                 && let Ok(Some(tree)) =
                     self.raft.read(|view| view.tree_with_due_containers(self.raft.log_time()))
                 && Box::pin(

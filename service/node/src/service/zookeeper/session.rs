@@ -128,19 +128,6 @@ impl TreeSession {
         self.digests.iter().cloned().chain(certificate).collect()
     }
 
-    /// Certificates and tokens need cluster level 5, so below it they are sent only for an ACL that is to name them.
-    fn identities_for(&self, requests: &[Vec<ZnodeOp>]) -> Vec<Identity> {
-        let names_token = |Acl { identity, .. }: &Acl| {
-            let mut tokens = self.digests.iter().filter(|own| own.scheme == Identity::TOKEN);
-            tokens.any(|token| identity.scheme == "auth" || identity.id == token.id)
-        };
-        let needs_level = |op: &ZnodeOp| op.names_certificate() || op.acl().iter().any(names_token);
-        if self.service.raft.cluster_level() >= Level::HOLDS || requests.iter().flatten().any(needs_level) {
-            return self.identities();
-        }
-        self.digests.iter().map(|own| Identity::new("digest", &own.id)).collect()
-    }
-
     /// Continues with another credential.
     pub fn set_client(&mut self, client: Authenticated) {
         self.client = client;
@@ -169,7 +156,7 @@ impl TreeSession {
         } else {
             self.connection
         };
-        let identities = self.identities_for(&requests);
+        let identities = self.identities();
         let action = TreeAction::Write { session: self.id, connection, identities, requests };
         let outcome = self.service.write_and_apply(caller, command(&self.namespace, action)).await?.value;
         if let Success::Znodes(outcomes) = outcome {

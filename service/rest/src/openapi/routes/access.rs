@@ -35,7 +35,7 @@ macro_rules! records {
 
 fn record_routes<T: ToSchema>([list, get, put, delete]: [Route; 4], example: Value) -> [Route; 4] {
     let change = |route: Route| {
-        route.asks_the_leader().replays().errors(&[ErrorCode::NotCaughtUp]).response::<RecordWrite>(
+        route.asks_the_leader().replays().response::<RecordWrite>(
             200,
             "The change is committed.",
             &[("write", r#"{"revision": 812}"#)],

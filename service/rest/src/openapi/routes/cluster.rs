@@ -32,8 +32,8 @@ fn step(route: Route) -> Route {
 
 const LEVEL_EXAMPLE: (&str, &str) = (
     "level",
-    r#"{"level": 1, "members": [
-        {"id": "000000000000002a", "name": "n1", "version": "0.1.0", "supported_level": 1},
+    r#"{"level": 6, "members": [
+        {"id": "000000000000002a", "name": "n1", "version": "0.5.0", "supported_level": 6},
         {"id": "000000000000002b", "name": "n2"}
     ]}"#,
 );
@@ -186,7 +186,7 @@ pub(super) fn routes() -> Vec<Route> {
             .administers()
             .takes::<OperatingRequest>(sent(&OperatingRequest::new(CLUSTER_ID_EXAMPLE.to_owned(), OperatingChange::EndQuietPeriod)))
             .asks_the_leader()
-            .errors(&[ErrorCode::NotCaughtUp, ErrorCode::MembershipChanged, ErrorCode::OutOfRange])
+            .errors(&[ErrorCode::MembershipChanged, ErrorCode::OutOfRange])
             .response::<OperatingView>(200, "The state after the request.", &[("retired", r#"{"retired": true, "quiet_remaining_ms": 0}"#)]),
         Route::get("/v1/cluster/succession", "getSuccession", "Get the cluster's predecessors and successor")
             .about("The responding node reports its own state, and needs no leader.")
@@ -195,14 +195,12 @@ pub(super) fn routes() -> Vec<Route> {
             .response::<SuccessionView>(200, "The succession.", &[SUCCESSION_EXAMPLE]),
         Route::post("/v1/cluster/succession", "handOver", "Name the cluster's only successor")
             .about(
-                "Standbys and `holdfast standby promote` send it. The cluster is then retired for good. With `retire`, it \
-                 needs the role `admin`. A standby handles a request with `force` itself, and passes any other on to its primary, \
-                 which needs cluster level 6.",
+                "Standbys send it in a switch. The cluster is then retired for good. With `retire`, it needs the role `admin`.",
             )
             .administers().needs("backup")
             .takes::<HandoverRequest>(sent(&HandoverRequest::new(CLUSTER_ID_EXAMPLE.to_owned(), SuccessorView::new("5b1d".to_owned(), node))))
             .asks_the_leader()
-            .errors(&[ErrorCode::NotCaughtUp, ErrorCode::MembershipChanged])
+            .errors(&[ErrorCode::MembershipChanged])
             .response::<SuccessionView>(200, "The succession after the request.", &[SUCCESSION_EXAMPLE]),
         Route::post("/v1/cluster/switchover", "switchOver", "Make this standby the successor of its primary")
             .about(
@@ -237,7 +235,6 @@ pub(super) fn routes() -> Vec<Route> {
             .administers()
             .takes::<RaiseRevisionRequest>(sent(&RaiseRevisionRequest::new(CLUSTER_ID_EXAMPLE.to_owned(), 1_000_000)))
             .asks_the_leader()
-            .errors(&[ErrorCode::NotCaughtUp])
             .response::<OperatingView>(200, "The revision was raised.", &[("active", r#"{"retired": false, "quiet_remaining_ms": 0}"#)]),
         Route::get("/v1/cluster/snapshot", "backUp", "Download a backup of the whole store")
             .about(

@@ -30,7 +30,6 @@ pub(super) fn request() -> ClaimRequest {
 /// Adds the errors that all acquire routes share.
 pub(super) fn errors(route: Route) -> Route {
     route.adds_data().errors(&[
-        ErrorCode::NotCaughtUp,
         ErrorCode::SessionNotFound,
         ErrorCode::SessionExpired,
         ErrorCode::SessionExists,
@@ -170,17 +169,17 @@ fn hold_routes() -> [Route; 3] {
             .needs("acquire locks")
             .about(
                 "Neither a release nor a loss of the claim ends the hold. A request is safe to repeat. Prefer \
-                 `min_hold_ms` in the claim, unless the cluster must stay below level 5.",
+                 `min_hold_ms` in the claim.",
             )
             .takes::<HoldRequest>(json!({ "min_hold_ms": 30_000 }))
             .errors(&[ErrorCode::OutOfRange, ErrorCode::ClaimNotFound])
-            .raises_the_level()
+            .asks_the_leader()
             .empty_response(204, "No other claim is granted the lock before that time."),
         Route::post(downgrade, "downgradeClaim", "Turn a held exclusive lock into a shared one")
             .needs("acquire locks")
             .about("The claim keeps its token, and no writer gets in between. A request is safe to repeat.")
             .errors(&[ErrorCode::ClaimNotFound, ErrorCode::ClaimEnded, ErrorCode::LockModeConflict])
-            .raises_the_level()
+            .asks_the_leader()
             .empty_response(204, "The claim holds the lock in mode `shared`."),
         Route::post("/v1/namespaces/{namespace}/holds/{lock}", "closeLock", "Close a lock for maintenance")
             .about(
@@ -190,7 +189,7 @@ fn hold_routes() -> [Route; 3] {
             .administers()
             .needs("break locks")
             .takes::<MaintenanceRequest>(json!({ "for_ms": 86_400_000, "reason": "database upgrade" }))
-            .raises_the_level()
+            .asks_the_leader()
             .replays()
             .errors(&[ErrorCode::OutOfRange, ErrorCode::LockHeld])
             .response::<HoldView>(200, "The lock is closed.", &[golden!("hold")]),

@@ -55,7 +55,7 @@ pub(super) fn routes() -> Vec<Route> {
             .takes::<ZnodeImport>(json!({ "zxid": 4_294_967_338_u64 }))
             .asks_the_leader()
             .adds_data()
-            .raises_the_level()
+            .asks_the_leader()
             .errors(&[ErrorCode::NamespaceNotEmpty])
             .response::<ZnodeImportId>(200, "The step is done.", &[("import", r#"{"import": 4294967339}"#)]),
     ]

@@ -21,7 +21,7 @@ fn atomic(route: Route) -> Route {
         .needs("write keys")
         .request_headers(&[RequestHeader::Guard])
         .replays()
-        .raises_the_level()
+        .asks_the_leader()
         .errors(&UNREADABLE)
         .errors(&[ErrorCode::RevisionMismatch, ErrorCode::StaleToken, ErrorCode::TooLarge])
         .response::<BatchResult>(200, "The revision, and the numbers of keys.", &[golden!("batch_result")])
@@ -88,7 +88,7 @@ pub(super) fn schema_routes() -> Vec<Route> {
             .takes_object(example)
             .adds_data()
             .replays()
-            .raises_the_level()
+            .asks_the_leader()
             .response::<SchemaReport>(201, "The schema was bound.", &[golden!("schema_report")])
             .response::<SchemaReport>(200, "The prefix already had a schema, which was replaced.", &[golden!("schema_report")]),
         Route::get(ONE, "getSchema", "Read the schema of a prefix")
@@ -101,7 +101,7 @@ pub(super) fn schema_routes() -> Vec<Route> {
             .needs("own namespace")
             .queries::<SchemaQuery>(&[])
             .replays()
-            .raises_the_level()
+            .asks_the_leader()
             .errors(&[ErrorCode::KeyNotFound])
             .empty_response(204, "The schema was removed."),
         Route::get("/v1/namespaces/{namespace}/schemas", "listSchemas", "List schemas")

@@ -17,7 +17,7 @@ pub(super) fn routes() -> Vec<Route> {
     const ROLLOUT: &str = "/v1/namespaces/{namespace}/rollout";
     const SECRETS: &str = "/v1/namespaces/{namespace}/secrets";
     let publishes = |route: Route| {
-        route.needs("publish keys").replays().raises_the_level().errors(&[KeyNotFound, RevisionMismatch])
+        route.needs("publish keys").replays().asks_the_leader().errors(&[KeyNotFound, RevisionMismatch])
     };
     let names = |route: Route| route.queries::<ReleaseQuery>(&["consistency", "min_revision"]);
     vec![
@@ -77,7 +77,7 @@ pub(super) fn routes() -> Vec<Route> {
             .about("The console and the CLI mask its values. The API returns them as before.")
             .takes::<SecretMark>(json!({ "prefix": "app/credentials/", "secret": true }))
             .replays()
-            .raises_the_level()
+            .asks_the_leader()
             .empty_response(204, "The mark is as requested."),
     ]
 }

@@ -19,12 +19,12 @@ pub(super) fn routes() -> Vec<Route> {
             .may_take::<RetentionChange>(json!({ "versions": 200 }))
             .errors(&[ErrorCode::OutOfRange])
             .asks_the_leader()
-            .raises_the_level()
+            .asks_the_leader()
     };
     vec![
         shows(Route::get(OF_NAMESPACE, "getRetention", "Get the retention of a namespace")).needs("namespace").reads(),
         changes(Route::post(OF_NAMESPACE, "setRetention", "Change the retention of a namespace")).needs("own namespace"),
-        shows(Route::delete(OF_NAMESPACE, "resetRetention", "Make a namespace inherit the retention of the cluster")).needs("own namespace").asks_the_leader().raises_the_level(),
+        shows(Route::delete(OF_NAMESPACE, "resetRetention", "Make a namespace inherit the retention of the cluster")).needs("own namespace").asks_the_leader().asks_the_leader(),
         shows(Route::get(OF_CLUSTER, "getClusterRetention", "Get the retention of the cluster")).needs("monitor").reads(),
         changes(Route::post(OF_CLUSTER, "setClusterRetention", "Change the retention of the cluster")).administers(),
         Route::post("/v1/namespaces/{namespace}/erase", "erase", "Erase the earlier values of a key or prefix")
@@ -38,7 +38,7 @@ pub(super) fn routes() -> Vec<Route> {
             .takes_any_key()
             .takes::<EraseRequest>(json!({ "key": "db/password" }))
             .asks_the_leader()
-            .raises_the_level()
+            .asks_the_leader()
             .response::<EraseResult>(200, "The number of erased values. If it has `next`, more are left.", &[golden!("erase_result")]),
     ]
 }

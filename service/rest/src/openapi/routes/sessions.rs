@@ -93,7 +93,7 @@ pub(super) fn routes() -> Vec<Route> {
             .response::<SessionView>(200, "The session.", &[golden!("session")]),
         Route::delete(ONE, "endSession", "End a session, releasing its locks and deleting its keys")
             .needs("owner")
-            .queries::<holdfast_api::query::EndSessionQuery>(&[]).raises_the_level()
+            .queries::<holdfast_api::query::EndSessionQuery>(&[]).asks_the_leader()
             .empty_response(204, "The session was ended, or had already ended."),
         Route::get(ALL, "listSessions", "List live sessions")
             .needs("authenticated")

@@ -81,47 +81,6 @@ async fn stored_html_is_inert() -> Result<()> {
 }
 
 #[tokio::test]
-async fn forwarding_headers_give_no_right() -> Result<()> {
-    for mode in [AccessMode::Permissive, AccessMode::Enforced] {
-        let cluster = Cluster::start_secure(1, mode).await?;
-        let id = cluster.status(0).await?.this.id;
-        let admin = Api::admin(&cluster, 0)?;
-        for (name, value) in [
-            ("Holdfast-Forwarded", id.as_str()),
-            ("Holdfast-Forwarded-To", &id),
-            ("Holdfast-Forwarded-To", "000000000000002a"),
-            ("Holdfast-Forwarded-Subject", "admin"),
-        ] {
-            admin
-                .send(admin.request(Method::PUT, KEY).header(name, value))
-                .await?
-                .rejected(400, "invalid-header")?;
-        }
-        admin.get(KEY).await?.rejected(404, "key-not-found")?;
-
-        // As a follower of the first release relays a request.
-        let plain = Api { url: cluster.nodes()[0].plain_url(), ..Api::new(&cluster, 0, None)? };
-        let relayed = |method, path| {
-            plain
-                .request(method, path)
-                .header("Holdfast-Forwarded", "000000000000002a")
-                .header("Holdfast-Forwarded-To", &id)
-        };
-        let backup = || relayed(Method::GET, "/v1/cluster/snapshot");
-        let token = cluster.security().admin_token();
-        for (request, if_permissive) in [
-            (relayed(Method::PUT, KEY), 201),
-            (backup(), 401),
-            (backup().bearer_auth(token), 200),
-            (relayed(Method::GET, "/v1/access/roles").bearer_auth(token), 403),
-        ] {
-            plain.send(request).await?.expect(if mode.is_enforced() { 403 } else { if_permissive })?;
-        }
-    }
-    Ok(())
-}
-
-#[tokio::test]
 async fn a_denial_names_the_missing_right_and_how_to_grant_it() -> Result<()> {
     let issuer = MockIssuer::start().await?;
     let options = NodeOptions { args: issuer.node_flags(), env: vec![] };
@@ -204,7 +163,7 @@ async fn a_denial_names_the_missing_right_and_how_to_grant_it() -> Result<()> {
     Ok(())
 }
 
-/// With `HOLDFAST_RELEASE_DIR`, the node in mode `open` runs the last release, so that requests are relayed over HTTP.
+/// With `HOLDFAST_RELEASE_DIR`, the node in mode `open` runs the last release.
 #[tokio::test]
 async fn a_permissive_node_works_with_an_open_leader_and_an_open_follower() -> Result<()> {
     let new = Binary::locate()?;

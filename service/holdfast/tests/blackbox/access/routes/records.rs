@@ -179,7 +179,7 @@ async fn bad_input_names_its_field_and_changes_nothing() -> Result<()> {
 #[tokio::test]
 #[ignore = "slow: make test-all"]
 async fn the_routes_report_why_the_cluster_cannot_serve_them() -> Result<()> {
-    let options = NodeOptions::default().with_level_max(1);
+    let options = NodeOptions::default();
     let mut cluster =
         Cluster::start_secured(&Binary::locate()?, 3, AccessMode::Open, &Security::generate()?, &options)
             .await?;
@@ -189,7 +189,7 @@ async fn the_routes_report_why_the_cluster_cannot_serve_them() -> Result<()> {
     }
     let leader = cluster.wait_leader().await?;
     let status = Api::admin(&cluster, leader)?.get("/v1/cluster").await?.json();
-    ensure!(status["access"]["policy_ready"] == false, "{status}");
+    ensure!(status["access"]["policy_ready"] == true, "{status}");
 
     // The rights of the admin token are known without a leader, so `self` and `check` are asked with a certificate.
     let security = cluster.security().clone();
@@ -200,7 +200,8 @@ async fn the_routes_report_why_the_cluster_cannot_serve_them() -> Result<()> {
         }
     };
     let follower = Api { http: http.clone(), url: cluster.nodes()[1 - leader].api_url() };
-    all_rejected(&follower, 409, "not-caught-up", as_admin).await?;
+    // This opens the connection for forwarding, whose handshake a paused leader would not complete.
+    Api::admin(&cluster, 1 - leader)?.get("/v1/namespaces").await?.expect(200)?;
     cluster.node_mut(leader).pause()?;
     all_rejected(&follower, 504, "outcome-unknown", as_admin).await?;
     cluster.node_mut(leader).kill()?;

@@ -10,6 +10,7 @@ use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 
 use super::following::wait_gone;
+use super::switchover::switchover;
 use super::{flags, restart, start, status, stores, wait_caught_up, wait_cause, wait_status};
 use crate::recovery::{TIMEOUT, client, cluster_id, get, put, refusal, run, stale, wait_value};
 
@@ -117,7 +118,8 @@ async fn an_unsupported_level_stops_it_until_it_is_upgraded() -> Result<()> {
     let primary = Cluster::start_binary(
         &newer,
         1,
-        &NodeOptions { args: Vec::new(), env: seeded("next-level") }.with_level_max(5),
+        &NodeOptions { args: Vec::new(), env: seeded("next-level") }
+            .with_level_max(holdfast_core::domain::FLOOR.0),
     )
     .await?;
     put(&client(&primary)?, "key", "kept").await?;
@@ -190,7 +192,7 @@ async fn a_missing_route_and_bad_responses_are_reported_and_the_next_endpoint_is
     let (primary, mut standby) = following().await?;
     let mut tasks = JoinSet::new();
     let bad = [
-        (format!("{}/older", primary.nodes()[0].api_url()), "primary-too-old", "upgrade"),
+        (format!("{}/older", primary.nodes()[0].api_url()), "unreachable", "route-not-found"),
         (
             serve_bytes("HTTP/1.1 200 OK\r\ncluster-id: c\r\ncontent-length: 90\r\n\r\n", 50, &mut tasks)
                 .await?,
@@ -262,16 +264,9 @@ async fn a_state_that_differs_is_neither_served_nor_promoted_until_it_is_loaded_
             .await
             .is_err_and(|error| error.to_string().contains("differs"))
     );
-    let scratch = Scratch::new()?;
-    let promote = [
-        "standby",
-        "promote",
-        &standby.nodes()[0].api_url(),
-        "--force",
-        "--data-dir",
-        &scratch.path().display().to_string(),
-    ];
-    ensure!(refusal(&Shell::without_endpoint()?, 4, &promote).await?.contains("differs"));
+    let error =
+        refusal(&Shell::without_endpoint()?, 4, &switchover(&standby.endpoints(), &["--force"])).await?;
+    ensure!(error.contains("differs"), "{error}");
 
     drop(hold);
     wait_value(&near, "of-n0", "value").await?;
@@ -284,12 +279,8 @@ async fn a_state_that_differs_is_neither_served_nor_promoted_until_it_is_loaded_
 #[tokio::test]
 async fn a_directory_keeps_its_role_and_an_empty_standby_is_not_promoted() -> Result<()> {
     let (mut primary, mut standby) = following().await?;
-    let scratch = Scratch::new()?;
-    let dir = scratch.path().join("new");
-    let promote = async |url: String| {
-        let args = ["standby", "promote", &url, "--force", "--data-dir", &dir.display().to_string()];
-        refusal(&Shell::without_endpoint()?, 4, &args).await
-    };
+    let promote =
+        async |url: String| refusal(&Shell::without_endpoint()?, 4, &switchover(&[url], &["--force"])).await;
     ensure!(promote(primary.nodes()[0].api_url()).await?.contains("not a standby"));
 
     let nowhere = flags(&standby.endpoints(), &[]);
@@ -301,7 +292,7 @@ async fn a_directory_keeps_its_role_and_an_empty_standby_is_not_promoted() -> Re
     }
 
     let empty = start(&primary.endpoints(), &[]).await?;
-    ensure!(promote(empty.nodes()[0].api_url()).await?.contains("has not loaded") && !dir.exists());
+    ensure!(promote(empty.nodes()[0].api_url()).await?.contains("has not loaded"));
     Ok(())
 }
 

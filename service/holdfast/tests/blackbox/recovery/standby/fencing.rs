@@ -28,18 +28,7 @@ struct Regions {
 
 impl Regions {
     async fn start() -> Result<Self> {
-        Self::start_with(&[]).await
-    }
-
-    async fn start_with(primary_args: &[&str]) -> Result<Self> {
-        Self::following(Self::start_primary(primary_args).await?).await
-    }
-
-    async fn start_primary(primary_args: &[&str]) -> Result<Cluster> {
-        let args = primary_args.iter().map(|arg| (*arg).to_owned()).collect();
-        let options = NodeOptions { args, env: Vec::new() };
-        let security = Security::generate()?;
-        Cluster::start_secured(&Binary::locate()?, 1, AccessMode::Enforced, &security, &options).await
+        Self::following(Cluster::start_secure(1, AccessMode::Enforced).await?).await
     }
 
     async fn following(primary: Cluster) -> Result<Self> {
@@ -121,7 +110,7 @@ async fn a_forced_successor_needs_no_flag_and_no_token_of_the_old_primary() -> R
 /// A member that has not replayed its log yet rejects the successor in the same way as the early copy does here.
 #[tokio::test]
 async fn a_rejection_from_an_outdated_state_does_not_pause_the_notices() -> Result<()> {
-    let mut primary = Regions::start_primary(&[]).await?;
+    let mut primary = Cluster::start_secure(1, AccessMode::Enforced).await?;
     let scratch = Scratch::durable()?;
     let early = scratch.path().join("early");
     let current = scratch.path().join("current");
@@ -188,25 +177,6 @@ async fn a_forced_successor_that_is_rolled_back_to_an_older_backup_still_retires
 }
 
 #[tokio::test]
-async fn a_copy_that_was_promoted_by_force_needs_none_either() -> Result<()> {
-    let mut regions = Regions::start().await?;
-    regions.primary.node_mut(0).kill()?;
-    let copy = regions.scratch.path().join("copy");
-    let url = regions.standby.nodes()[0].api_url();
-    let promote = ["standby", "promote", &url, "--force", "--data-dir", &copy.display().to_string()];
-    regions.administer_standby(&promote).await?;
-
-    let node = regions.standby.node_mut(0);
-    node.kill()?;
-    std::fs::remove_dir_all(node.data_dir())?;
-    std::fs::rename(&copy, node.data_dir())?;
-    node.set_args(Vec::new());
-    node.start()?;
-    put(&regions.standby.admin()?, "key", "new").await?;
-    regions.check_primary_returns_retired().await
-}
-
-#[tokio::test]
 async fn the_secret_of_a_standby_ends_with_its_role() -> Result<()> {
     let mut regions = Regions::start().await?;
     let admin = regions.primary.shell()?.with_env("HOLDFAST_TOKEN", regions.primary.security().admin_token());
@@ -235,41 +205,6 @@ async fn a_denial_is_forgotten_once_the_standby_follows_again() -> Result<()> {
     regions.primary.node_mut(0).kill()?;
     regions.switch_and_drop_flags(&["--force"]).await?;
     regions.check_primary_returns_retired().await
-}
-
-#[tokio::test]
-async fn below_level_6_a_forced_switch_says_that_it_depends_on_its_token() -> Result<()> {
-    let mut regions = Regions::start_with(&["--max-cluster-level=5"]).await?;
-    regions.primary.node_mut(0).kill()?;
-    regions.check_lacks_rights("keep the --standby-* flags").await
-}
-
-#[tokio::test]
-async fn below_level_6_the_old_primary_waits_for_its_successor_too() -> Result<()> {
-    let mut regions = Regions::start_with(&["--max-cluster-level=5"]).await?;
-    regions.primary.node_mut(0).kill()?;
-    let endpoints = regions.standby.endpoints();
-    regions.administer_standby(&switchover(&endpoints, &["--force", "--ignore", "rights"])).await?;
-    // Without a call, it serves at the end of its wait.
-    regions.standby.node_mut(0).pause()?;
-    let began = Instant::now();
-    regions.primary.node_mut(0).start()?;
-    put(&regions.primary.admin()?, "key", "unnoticed").await?;
-    ensure!(began.elapsed() >= Duration::from_secs(2), "it took a write after {:?}", began.elapsed());
-
-    regions.primary.node_mut(0).kill()?;
-    regions.standby.node_mut(0).resume()?;
-    regions.primary.node_mut(0).start()?;
-    let admin = impatient(&regions.primary.admin()?);
-    let decided =
-        poll("a write or the retirement", TIMEOUT, async || match put(&admin, "key", "old").await {
-            Err(error) if !format!("{error:?}").contains("cluster-retired") => {
-                Polled::NotYet(error.to_string())
-            }
-            decided => Polled::Ready(decided),
-        });
-    ensure!(decided.await?.is_err(), "the old primary has taken a write");
-    Ok(())
 }
 
 #[tokio::test]

@@ -4,21 +4,17 @@ use anyhow::{Result, ensure};
 use futures_util::future::{join_all, try_join_all};
 use holdfast_api::ErrorCode;
 use holdfast_api::client::Client;
+use holdfast_api::cluster::NodeId;
 use holdfast_api::query::ReadQuery;
-use holdfast_api::succession::SwitchoverRequest;
+use holdfast_api::succession::{HandoverRequest, SuccessorView, SwitchoverRequest};
+use holdfast_storage::data_dir::{DataDir, StandbyMarker};
 use holdfast_tests::harness::{Cluster, NodeOptions, Scratch, Shell};
 use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream};
 
 use super::switchover::{check_returns_retired, following, switchover, wait_ended};
 use super::{flags, start, stores, wait_caught_up, wait_cause};
-use crate::recovery::{
-    Successor, check_value, client, cluster_id, get, impatient, put, refusal, run, wait_value,
-};
-
-const fn promote_by_force<'a>(url: &'a str, data_dir: &'a str) -> [&'a str; 6] {
-    ["standby", "promote", url, "--force", "--data-dir", data_dir]
-}
+use crate::recovery::{check_value, client, cluster_id, get, impatient, put, refusal, run, wait_value};
 
 /// Kills a primary, and switches to its standby by force.
 async fn forced(primary: &mut Cluster) -> Result<Cluster> {
@@ -65,10 +61,6 @@ async fn a_forced_switch_goes_to_the_newest_standby_and_the_others_keep_what_it_
     for listed in [&both[..1], &both] {
         ensure!(refusal(&shell, 4, &switchover(listed, &["--force"])).await?.contains("--ignore newest"));
     }
-    let copy = Successor::new(NodeOptions::default())?;
-    ensure!(
-        refusal(&shell, 4, &promote_by_force(&both[0], &copy.data_dir())).await?.contains("--ignore newest")
-    );
     let text = run(&shell, &switchover(&both, &["--force", "--ignore=newest"])).await;
     ensure!(text.map_err(|error| ahead.explain(error))?.contains("is a voter"));
     ensure!(stores(&ahead, LATER)?, "the write was not kept");
@@ -149,15 +141,14 @@ async fn a_move_over_a_forced_successor_stays_above_the_revisions_that_only_its_
 }
 
 #[tokio::test]
-async fn a_promoted_copy_stops_a_forced_switch_to_its_source() -> Result<()> {
+async fn a_successor_without_an_address_stops_a_forced_switch_to_its_source() -> Result<()> {
     let primary = Cluster::start(1).await?;
     let standby = following(&primary.endpoints(), &[]).await?;
     let shell = Shell::at(&primary.endpoints())?;
     let id = cluster_id(&client(&primary)?).await?;
     run(&shell, &["cluster", "retire", "--cluster-id", &id]).await?;
-    let copy = Successor::new(NodeOptions::default())?;
-    run(&shell, &["standby", "promote", &standby.nodes()[0].api_url(), "--data-dir", &copy.data_dir()])
-        .await?;
+    let successor = SuccessorView::new("copy".to_owned(), NodeId(7));
+    client(&primary)?.hand_over(&HandoverRequest::new(id, successor)).await?;
     wait_cause(&client(&standby)?, "replaced").await?;
     let error = refusal(&shell, 4, &switchover(&standby.endpoints(), &["--force"])).await?;
     ensure!(error.contains("--ignore primary"), "{error}");
@@ -174,13 +165,10 @@ async fn a_forced_switch_asks_the_members_that_its_flag_does_not_name() -> Resul
     let error =
         refusal(&Shell::without_endpoint()?, 4, &switchover(&standby.endpoints(), &["--force"])).await?;
     ensure!(error.contains("still serves"), "{error}");
-    let copy = Successor::new(NodeOptions::default())?;
-    let url = standby.nodes()[0].api_url();
-    let error = refusal(&Shell::without_endpoint()?, 4, &promote_by_force(&url, &copy.data_dir())).await?;
-    ensure!(error.contains("still serves"), "{error}");
     Ok(())
 }
 
+/// No command makes such a copy any more, but a stored marker can name one.
 #[tokio::test]
 async fn a_standby_remembers_its_forced_copy_until_its_primary_serves_again() -> Result<()> {
     let mut primary = Cluster::start(1).await?;
@@ -188,22 +176,19 @@ async fn a_standby_remembers_its_forced_copy_until_its_primary_serves_again() ->
     let mut standby = following(&primary.endpoints(), &[]).await?;
     primary.node_mut(0).kill()?;
     let shell = Shell::without_endpoint()?;
-    let url = standby.nodes()[0].api_url();
-    let scratch = Scratch::durable()?;
-    let [first, second] = ["first", "second"].map(|name| scratch.path().join(name).display().to_string());
-    run(&shell, &promote_by_force(&url, &first)).await?;
-
     standby.node_mut(0).kill()?;
+    let data = DataDir::open(standby.nodes()[0].data_dir(), "n0", &Default::default())?;
+    data.store_standby_marker(StandbyMarker { was_promoted: true, ..data.standby_marker()? })?;
+    drop(data);
+
     let dir = standby.nodes()[0].data_dir().display().to_string();
     let error = refusal(&shell, 4, &["recover", "--data-dir", &dir, "--cluster-id", &id]).await?;
     ensure!(error.contains("a copy of this standby"), "{error}");
     standby.node_mut(0).start()?;
     wait_cause(&client(&standby)?, "unreachable").await?;
     let endpoints = standby.endpoints();
-    for again in [promote_by_force(&url, &second).to_vec(), switchover(&endpoints, &["--force"])] {
-        let error = refusal(&shell, 4, &again).await?;
-        ensure!(error.contains("a copy of this standby"), "{error}");
-    }
+    let error = refusal(&shell, 4, &switchover(&endpoints, &["--force"])).await?;
+    ensure!(error.contains("a copy of this standby"), "{error}");
 
     primary.node_mut(0).start()?;
     wait_caught_up(&client(&standby)?).await?;

@@ -4,8 +4,8 @@ mod faults;
 mod fencing;
 mod following;
 mod interrupted;
+mod lost_writes;
 mod mistakes;
-mod promotion;
 mod rivals;
 mod switchover;
 

@@ -189,13 +189,7 @@ async fn of_two_standbys_only_one_succeeds_and_nothing_makes_a_second_cluster() 
         post(&primary, route, body).await.rejected(412, "membership-changed");
     }
     post(&loser, "switchover", json!({ "force": true })).await.rejected(409, "not-caught-up");
-    let scratch = Scratch::new()?;
-    let dir = scratch.path().join("copy").display().to_string();
     let shell = Shell::without_endpoint()?;
-    for force in [&[][..], &["--force"]] {
-        let promote = ["standby", "promote", &loser.nodes()[0].api_url(), "--data-dir", &dir];
-        refusal(&shell, 4, &[&promote, force].concat()).await?;
-    }
     rejected(put(&impatient(&client(&primary)?), "key", "old").await, "cluster-retired")?;
 
     post(&loser, "join", json!({ "cluster_id": new_id })).await.expect(200);
@@ -206,16 +200,13 @@ async fn of_two_standbys_only_one_succeeds_and_nothing_makes_a_second_cluster() 
 
 #[tokio::test]
 async fn a_failed_check_and_a_dry_run_change_nothing() -> Result<()> {
-    let primary = Cluster::start_with(1, &NodeOptions::default().with_etcd().with_level_max(5)).await?;
+    let primary = Cluster::start_with(1, &NodeOptions::default().with_etcd()).await?;
     let standby = following(&primary.endpoints(), &[]).await?;
     let urls = standby.endpoints();
     let shell = Shell::at(&primary.endpoints())?;
     let old_id = cluster_id(&client(&primary)?).await?;
-    ensure!(refusal(&shell, 4, &switchover(&urls, &[])).await?.contains("raise-level"));
     let successor = json!({ "cluster_id": "other", "node_id": "00000000000000aa", "waiting": false });
     let handover = json!({ "cluster_id": old_id, "successor": successor, "retire": true, "dry_run": true });
-    post(&primary, "succession", handover.clone()).await.rejected(409, "not-caught-up");
-    run(&shell, &["cluster", "raise-level"]).await?;
     post(&primary, "succession", handover).await.expect(200);
 
     let taken = std::net::TcpListener::bind(standby.nodes()[0].addresses().peer)?;

@@ -21,7 +21,7 @@ impl Judge<'_> {
 
     /// Returns the places of a step, unless it selects no consumer. They include those of the earlier steps.
     pub(super) fn fix_places(&self, number: usize) -> Option<Places> {
-        let Situation { rollout, places, is_replicated, .. } = *self.situation;
+        let Situation { rollout, places, .. } = *self.situation;
         let step = rollout.steps.get(number - 1)?;
         let has_begun = number == rollout.begun;
         let is_in_fleet = |named: &Named<'_>| named.is_present() || (has_begun && named.has_received());
@@ -32,7 +32,7 @@ impl Judge<'_> {
         );
         let mut rank_max = places.rank_max;
         let (selected, count) = match *step {
-            RolloutStep::Percent(percent @ ..100) if is_replicated || !has_begun => {
+            RolloutStep::Percent(percent @ ..100) => {
                 let count = (fleet.len() * usize::from(percent)).div_ceil(100);
                 rank_max = rank_max.max(fleet.iter().take(count).skip(PLACES_MAX).next_back().copied());
                 (Vec::from_iter(fleet.iter().copied()), count.min(PLACES_MAX))
@@ -71,9 +71,9 @@ impl Judge<'_> {
 
     /// Gives the vacant places to other consumers.
     pub(super) fn pass_on(&self, open: &[(u64, Occupancy)], tally: &mut Tally) -> Places {
-        let Situation { rollout, places, is_replicated, trial, .. } = *self.situation;
+        let Situation { rollout, places, trial, .. } = *self.situation;
         let is_share = |step: &RolloutStep| matches!(step, RolloutStep::Percent(..100));
-        let may_move = is_replicated && rollout.steps.iter().take(rollout.begun).any(is_share);
+        let may_move = rollout.steps.iter().take(rollout.begun).any(is_share);
         let is_free = |named: &&Named<'_>| {
             !places.holders.contains(&named.last.rank)
                 && named.present().any(|it| may_move || self.is_reached(it))

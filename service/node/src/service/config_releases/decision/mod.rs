@@ -40,8 +40,6 @@ pub(super) struct Situation<'a> {
     pub(super) rollout: &'a Rollout,
     pub(super) options: RolloutOptions,
     pub(super) places: &'a Places,
-    /// Whether the places are replicated, and so select consumers. Below cluster level 5, only a rank does.
-    pub(super) is_replicated: bool,
     /// Whether there is a release to go back to.
     pub(super) has_current: bool,
     /// Those that follow releases, with those that have gone.
@@ -77,8 +75,8 @@ pub(super) enum Decision {
     /// Nothing changes until this has happened.
     Wait(String),
     SetPlaces(Places),
-    /// Begins the next step, with the consumers up to a rank, or ends the last one.
-    Advance(Option<u64>),
+    /// Begins the next step, or ends the last one.
+    Advance,
     Withdraw(Cause, String),
 }
 
@@ -131,7 +129,7 @@ impl Judge<'_> {
     fn next(&self, tally: &mut Tally) -> Decision {
         let Situation { rollout, places, is_complete, options, .. } = *self.situation;
         if rollout.begun < places.step {
-            return Decision::Advance(self.rank_of_next_step());
+            return Decision::Advance;
         }
         if !is_complete {
             return self.note_receivers().unwrap_or_else(|| wait("all consumers to report to the leader"));
@@ -172,18 +170,7 @@ impl Judge<'_> {
     /// The places of the next step are stored before it begins, so that no leader can miss a consumer that it kills.
     fn end_step(&self) -> Decision {
         let next = self.fix_places(self.situation.rollout.begun + 1);
-        next.map_or_else(|| Decision::Advance(self.rank_of_next_step()), Decision::SetPlaces)
-    }
-
-    fn rank_of_next_step(&self) -> Option<u64> {
-        let Situation { rollout, places, is_replicated, .. } = *self.situation;
-        let Some(&RolloutStep::Percent(percent @ ..100)) = rollout.steps.get(rollout.begun) else {
-            return None;
-        };
-        // Without consumers to choose from, it is that share of all possible names.
-        let last =
-            places.rank_max.or(places.holders.last().copied()).unwrap_or(u64::MAX / 100 * u64::from(percent));
-        (!is_replicated).then_some(last)
+        next.map_or(Decision::Advance, Decision::SetPlaces)
     }
 
     /// Decides for a step that selects no consumer that follows releases. Returns `None` if it has passed.

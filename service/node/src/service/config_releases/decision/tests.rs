@@ -271,22 +271,17 @@ fn bad_if_it_kills_the_consumers_that_have_just_replaced_others() {
 
 #[test]
 fn bad_if_it_fails_the_health_checks_of_its_share() {
-    for is_replicated in [true, false] {
-        let mut world = World::new(10, &[20]);
-        world.is_replicated = is_replicated;
-        let script = |world: &mut World| {
-            world.processes.iter_mut().for_each(|it| it.is_ill = it.report.received == NEW)
-        };
-        let world = expect(world, End::Failure, script);
-        assert!(world.second < 20 && world.elders_reached() == 2);
-    }
+    let mut world = World::new(10, &[20]);
+    let script =
+        |world: &mut World| world.processes.iter_mut().for_each(|it| it.is_ill = it.report.received == NEW);
+    let world = expect(world, End::Failure, script);
+    assert!(world.second < 20 && world.elders_reached() == 2);
 }
 
 #[test]
-fn a_share_is_rounded_up_at_every_size_and_level() {
-    for (pods, share, is_replicated) in [(3, 1, true), (41, 13, true), (41, 13, false), (1_000, 300, true)] {
+fn a_share_is_rounded_up_at_every_size() {
+    for (pods, share) in [(3, 1), (41, 13), (1_000, 300)] {
         let mut world = World::new(pods, &[30]);
-        world.is_replicated = is_replicated;
         let script = |world: &mut World| assert!(!is_at(world, (1, 50)) || world.reached.len() == share);
         expect(world, End::Current, script);
     }

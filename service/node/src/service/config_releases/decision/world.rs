@@ -44,7 +44,6 @@ pub(super) struct Process {
 pub(super) struct World {
     pub(super) rollout: Rollout,
     pub(super) options: RolloutOptions,
-    pub(super) is_replicated: bool,
     pub(super) cohort: Cohort,
     pub(super) processes: Vec<Process>,
     /// The seconds since the rollout began, and since its step did.
@@ -77,7 +76,6 @@ impl World {
         let mut world = Self {
             rollout: Rollout { release: Revision::new(NEW), steps, pause_ms: 60_000, begun, rank: None },
             options: RolloutOptions::default(),
-            is_replicated: true,
             cohort: Cohort::default(),
             processes: Vec::new(),
             second: 0,
@@ -142,9 +140,6 @@ impl World {
         self.tally = Tally::default();
         self.began = self.step_began;
         self.is_complete_at = self.now + CONSUMER_TTL;
-        if !self.is_replicated {
-            self.cohort = Cohort::default();
-        }
     }
 
     pub(super) fn has_place(&self, process: &Process) -> bool {
@@ -172,7 +167,7 @@ impl World {
     }
 
     fn report_all(&mut self) {
-        let selection = if self.is_replicated { self.cohort.clone() } else { Cohort::default() };
+        let selection = self.cohort.clone();
         for process in &mut self.processes {
             let Process { report, .. } = process;
             let is_reached = reaches(&self.rollout, &selection, hash(&report.name), report);
@@ -208,7 +203,6 @@ impl World {
                 rollout: &self.rollout,
                 options: self.options,
                 places: &Places::from(&self.cohort),
-                is_replicated: self.is_replicated,
                 has_current: true,
                 consumers: &self.registry.of(&id()),
                 is_complete: self.is_complete_at <= now,
@@ -221,12 +215,11 @@ impl World {
                     return None;
                 }
                 Decision::SetPlaces(places) => self.cohort = Cohort::from(&places),
-                Decision::Advance(_) if self.rollout.begun == self.rollout.steps.len() => {
+                Decision::Advance if self.rollout.begun == self.rollout.steps.len() => {
                     return Some(End::Current);
                 }
-                Decision::Advance(rank) => {
+                Decision::Advance => {
                     self.rollout.begun += 1;
-                    self.rollout.rank = self.rollout.rank.max(rank);
                     self.step_began = now;
                     self.step_second = 0;
                 }
