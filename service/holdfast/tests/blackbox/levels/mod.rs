@@ -1,7 +1,7 @@
 //! The cluster level: when it rises, and how builds that lack it are kept out.
 //!
 //! The new build is `holdfast-seeded` with `next-level`: it supports the level `NEXT`, which a put below `next-level/` needs. The old
-//! build is the release in `HOLDFAST_RELEASE_DIR`, which supports level 1, or else the plain binary, which supports one less.
+//! build is the release in `HOLDFAST_RELEASE_DIR`, or else the plain binary.
 
 mod joining;
 mod rules;
@@ -13,7 +13,6 @@ use anyhow::{Context, Result, ensure};
 use holdfast_core::domain::LEVEL;
 use holdfast_tests::harness::{Binary, Cluster, Metrics, NodeOptions, Polled, Scratch, Shell, poll};
 use holdfast_types::Random;
-use holdfast_types::limits::{BATCH_BYTES_MAX, BATCH_KEYS_MAX};
 use serde_json::{Value, json};
 
 use crate::rest::wire::{RawRequest, RawResponse, exchange, raw_request, unchecked};
@@ -24,29 +23,29 @@ const LEVEL_PATH: &str = "/v1/cluster/level";
 const NEXT_LEVEL_KEY: &str = "/v1/namespaces/default/config/next-level/key";
 const EXIT_CONFLICT: i32 = 4;
 const EXIT_DATA_NEWER: i32 = 13;
-const EXIT_CONSENSUS_STOPPED: i32 = 21;
 
 /// A cluster whose nodes switch between the two builds.
 struct LevelCluster {
     cluster: Cluster,
     options: NodeOptions,
     old: Binary,
-    /// The highest level of the old build.
+    /// The highest level of the old build, at which the cluster starts.
     old_level: u32,
     new: Binary,
 }
 
 impl LevelCluster {
-    /// Starts voters of the old build, which stay at level 1 unless an administrator raises it.
+    /// Starts voters of the old build, which stay at its level unless an administrator raises it.
     async fn start(voters: usize, env: &[(&str, &str)]) -> Result<Self> {
-        let (old, old_level) = match std::env::var_os("HOLDFAST_RELEASE_DIR") {
-            Some(dir) => (Binary::at(PathBuf::from(dir).join("debug/holdfast"))?, 1),
-            None => (Binary::locate()?, LEVEL.0),
+        let old = match std::env::var_os("HOLDFAST_RELEASE_DIR") {
+            Some(dir) => Binary::at(PathBuf::from(dir).join("debug/holdfast"))?,
+            None => Binary::locate()?,
         };
+        let old_level = old.supported_level()?;
         // Settings are variables, because a build ignores those that it does not know.
         let env = env.iter().chain(&[("HOLDFAST_SEEDED_BUG", "next-level")]);
         let env = env.map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
-        let options = NodeOptions { args: Vec::new(), env }.with_level_max(1);
+        let options = NodeOptions { args: Vec::new(), env };
         let cluster = Cluster::start_binary(&old, voters, &options).await?;
         Ok(Self { cluster, options, old, old_level, new: Binary::locate_seeded()? })
     }
@@ -76,13 +75,7 @@ impl LevelCluster {
         let line: Value =
             serde_json::from_str(log.lines().rfind(|line| line.contains("FATAL")).context("an exit")?)?;
         let message = line["message"].as_str().context("a message")?;
-        // The first release knows the level only as the format of the record that states it.
-        let is_release = self.old != Binary::locate()?;
-        let cause = if is_release {
-            format!("format {NEXT} is newer than 1")
-        } else {
-            format!("cluster level {NEXT} is newer than {}", LEVEL.0)
-        };
+        let cause = format!("cluster level {NEXT} is newer than {}", self.old_level);
         ensure!(message.contains(&cause), "{message}");
         Ok(message.to_owned())
     }
@@ -170,7 +163,7 @@ async fn an_administrator_raises_the_level_only_when_every_member_supports_it() 
     nodes.upgrade(0).await?;
     nodes.upgrade(1).await?;
     nodes.transfer_to_first().await?;
-    nodes.wait_levels(0, 1, json!([NEXT, NEXT, old, old])).await?;
+    nodes.wait_levels(0, old, json!([NEXT, NEXT, old, old])).await?;
     let detail = nodes.rejected_command().await;
     let named = ["n0 (", "n1 (", "n2 (", "n3 ("].map(|name| detail.contains(name));
     ensure!(
@@ -186,7 +179,8 @@ async fn an_administrator_raises_the_level_only_when_every_member_supports_it() 
         row.unwrap_or_default().split_whitespace().skip(1).collect::<Vec<_>>()
     };
     ensure!(
-        table.contains("\nlevel     1\n") && last_columns("n1") == [&version, &NEXT.to_string()],
+        table.contains(&format!("\nlevel     {old}\n"))
+            && last_columns("n1") == [&version, &NEXT.to_string()],
         "{table}"
     );
     ensure!(last_columns("n2").get(1) == Some(&old.to_string().as_str()), "{table}");
@@ -194,7 +188,7 @@ async fn an_administrator_raises_the_level_only_when_every_member_supports_it() 
     // A member that is down may be an old one.
     nodes.upgrade(2).await?;
     nodes.cluster.node_mut(observer).kill()?;
-    nodes.wait_levels(0, 1, json!([NEXT, NEXT, NEXT, null])).await?;
+    nodes.wait_levels(0, old, json!([NEXT, NEXT, NEXT, null])).await?;
     let detail = nodes.rejected_command().await;
     ensure!(
         detail.contains("n3 (") && detail.contains("did not respond") && !detail.contains("n2 ("),
@@ -203,14 +197,14 @@ async fn an_administrator_raises_the_level_only_when_every_member_supports_it() 
 
     shell.refusal(EXIT_CONFLICT, &["cluster", "raise-level"])?;
 
-    // Below the limit, the upgrade raises nothing, so a member can still go back.
+    // The upgrade raises nothing, so a member can still go back.
     nodes.upgrade(observer).await?;
-    nodes.wait_levels(0, 1, json!([NEXT, NEXT, NEXT, NEXT])).await?;
+    nodes.wait_levels(0, old, json!([NEXT, NEXT, NEXT, NEXT])).await?;
     nodes.restart(1, false)?;
     nodes.cluster.wait_node_serving(1).await?;
     nodes.upgrade(1).await?;
     nodes.transfer_to_first().await?;
-    nodes.wait_levels(0, 1, json!([NEXT, NEXT, NEXT, NEXT])).await?;
+    nodes.wait_levels(0, old, json!([NEXT, NEXT, NEXT, NEXT])).await?;
 
     // No request raises it.
     ensure!(nodes.rejected_command().await.contains(&format!("`holdfast cluster raise-level {NEXT}`")));
@@ -248,8 +242,9 @@ async fn a_raised_level_keeps_old_builds_from_joining_snapshots_and_backups() ->
     nodes.upgrade(0).await?;
     let shell = nodes.shell(0)?;
     nodes.raise(0, NEXT + 1).await.rejected(409, "not-caught-up");
-    ensure!(shell.text(&["cluster", "raise-level", "2"])?.trim() == "the cluster level is 2");
-    ensure!(nodes.raise(0, 2).await.expect(200).value()["level"] == 2);
+    let old = nodes.old_level;
+    ensure!(shell.text(&["cluster", "raise-level", "2"])?.trim() == format!("the cluster level is {old}"));
+    ensure!(nodes.raise(0, old).await.expect(200).value()["level"] == old);
     ensure!(nodes.raise(0, NEXT).await.expect(200).value()["level"] == NEXT);
     ensure!(nodes.raise(0, 1).await.expect(200).value()["level"] == NEXT);
     nodes.raise(0, 0).await.rejected(400, "invalid-field");
@@ -280,12 +275,6 @@ async fn a_raised_level_keeps_old_builds_from_joining_snapshots_and_backups() ->
     // The node is downgraded after the check, while the snapshot is still on its way.
     nodes.restart_waiting(joining, true).await?;
     shell.text(&add)?;
-    if nodes.old != Binary::locate()? {
-        // A running node of the first release may exit before it learns why Raft stopped. Its next start has the cause.
-        nodes.restart(joining, false)?;
-        let status = nodes.cluster.node_mut(joining).wait_exit(TIMEOUT).await?;
-        ensure!(matches!(status.code(), Some(EXIT_DATA_NEWER | EXIT_CONSENSUS_STOPPED)), "{status}");
-    }
     nodes.failed_downgrade(joining).await?;
     nodes.upgrade(joining).await?;
     nodes.wait_levels(joining, NEXT, json!([NEXT, NEXT])).await?;
@@ -313,63 +302,4 @@ async fn a_raised_level_keeps_old_builds_from_joining_snapshots_and_backups() ->
         "{message}"
     );
     new_build(&restore)
-}
-
-#[tokio::test]
-async fn batches_messages_and_schemas_wait_for_every_member_and_the_largest_batch_replicates() -> Result<()> {
-    let mut nodes = LevelCluster::start(3, &[]).await?;
-    let route = |method, path: &str| raw_request(method, format!("/v1/namespaces/default/{path}"));
-    let all_name = async |nodes: &LevelCluster, member: &str| {
-        for request in [
-            route("POST", "batch").json(&json!({"put": [{"key": "k", "value": "v"}]})),
-            route("PUT", "config/k?message=why").body("v"),
-            route("PUT", "schema?prefix=k").json(&json!({})),
-            route("POST", "releases").json(&json!({"prefixes": ["a/"]})),
-            route("POST", "rollout").json(&json!({"prefix": "a/"})),
-            route("DELETE", "release?prefix=a/&name=v1"),
-            route("POST", "secrets").json(&json!({"prefix": "a/", "secret": true})),
-            route("POST", "locks/a/claims/a/hold").json(&json!({"min_hold_ms": 1})),
-            route("PUT", "locks/a/claims/a").json(&json!({"ttl_ms": 1_000, "min_hold_ms": 1})),
-            route("PUT", "locks/%2Fa/claims/a").json(&json!({"ttl_ms": 1_000})),
-            route("POST", "locks/a/claims/a/downgrade"),
-            route("POST", "holds/a").json(&json!({"for_ms": 1, "reason": "r"})),
-            raw_request("DELETE", "/v1/sessions/a?lost=true"),
-            route("POST", "erase").json(&json!({"key": "k"})),
-            raw_request("POST", "/v1/cluster/retention").json(&json!({"versions": 5})),
-        ] {
-            let problem = nodes.send(1, request).await.rejected(409, "not-caught-up");
-            ensure!(problem["detail"].to_string().contains(member), "{problem}");
-        }
-        nodes.send(1, route("GET", "config/k")).await.rejected(404, "key-not-found");
-        Ok(())
-    };
-    if nodes.old_level == 1 {
-        nodes.upgrade(1).await?;
-        nodes.transfer_to_first().await?;
-        all_name(&nodes, "n0 (").await?;
-        nodes.upgrade(0).await?;
-    }
-    nodes.transfer_to_first().await?;
-    nodes.cluster.node_mut(2).kill()?;
-    all_name(&nodes, "n2 (").await?;
-    nodes.send(1, route("PUT", "config/plain").body("v")).await.expect(201);
-    ensure!(nodes.send(0, raw_request("GET", LEVEL_PATH)).await.expect(200).value()["level"] == 1);
-
-    nodes.upgrade(2).await?;
-    let others = if nodes.old_level == 1 { NEXT } else { LEVEL.0 };
-    nodes.wait_levels(0, 1, json!([others, others, NEXT])).await?;
-    nodes.raise(0, 2).await.expect(200);
-    let value = "x".repeat(BATCH_BYTES_MAX / BATCH_KEYS_MAX - "app/0000".len());
-    let puts: Vec<_> =
-        (0..BATCH_KEYS_MAX).map(|at| json!({"key": format!("app/{at:04}"), "value": value})).collect();
-    let batch = route("POST", "batch?message=deploy").json(&json!({ "put": puts }));
-    let revision = nodes.send(1, batch).await.expect(200).value()["revision"].clone();
-    let history = route("GET", &format!("prefix/history?prefix=app/&min_revision={revision}"));
-    let revisions = nodes.send(2, history).await.expect(200).value()["revisions"].clone();
-    let only = &revisions[0];
-    ensure!(
-        only["created"] == BATCH_KEYS_MAX && only["message"] == "deploy" && revisions[1].is_null(),
-        "{revisions}"
-    );
-    Ok(())
 }

@@ -1,12 +1,17 @@
 //! The levels that a cluster has without an administrator.
 
+use std::process::Command;
+
 use anyhow::{Result, ensure};
-use holdfast_core::domain::RELEASED_LEVEL;
-use holdfast_tests::harness::{Binary, Cluster, NodeOptions, Shell};
+use holdfast_core::domain::FLOOR;
+use holdfast_tests::harness::{Binary, Cluster, Node, NodeOptions, Scratch, Shell};
 use serde_json::json;
 
-use super::{EXIT_CONFLICT, LevelCluster, NEXT};
+use super::{LevelCluster, NEXT, TIMEOUT};
+use crate::released::Fixture;
 use crate::rest::wire::{exchange, raw_request};
+
+const EXIT_USAGE: i32 = 2;
 
 #[tokio::test]
 async fn a_new_cluster_has_every_feature_while_a_member_is_down() -> Result<()> {
@@ -47,7 +52,7 @@ async fn a_new_cluster_has_every_feature_while_a_member_is_down() -> Result<()> 
 async fn a_new_cluster_starts_at_the_level_of_its_build_or_at_its_limit() -> Result<()> {
     let env = vec![("HOLDFAST_SEEDED_BUG".to_owned(), "next-level".to_owned())];
     let options = NodeOptions { args: Vec::new(), env };
-    for (options, level) in [(options.clone(), NEXT), (options.with_level_max(3), 3)] {
+    for (options, level) in [(options.clone(), NEXT), (options.with_level_max(FLOOR.0), FLOOR.0)] {
         let cluster = Cluster::start_binary(&Binary::locate_seeded()?, 1, &options).await?;
         let status = Shell::at(&cluster.endpoints())?.json(&["cluster", "status"])?;
         ensure!(status["levels"]["level"] == level, "{status}");
@@ -56,37 +61,46 @@ async fn a_new_cluster_starts_at_the_level_of_its_build_or_at_its_limit() -> Res
 }
 
 #[tokio::test]
-async fn an_upgraded_cluster_rises_by_itself_but_only_to_the_level_of_the_last_release() -> Result<()> {
-    let mut nodes = LevelCluster::start(3, &[]).await?;
-    nodes.cluster.node_mut(2).kill()?;
-    (0..3).for_each(|index| nodes.cluster.node_mut(index).lift_level_max());
-    nodes.restart(0, true)?;
-    nodes.upgrade(1).await?;
-    nodes.transfer_to_first().await?;
-    // The member that is down may be of any release.
+async fn an_old_store_rises_to_the_floor_and_no_further() -> Result<()> {
+    let store = Fixture("4d293e7d-cases/compaction").unpack()?;
+    let mut node = store.node("n0")?;
+    let new = Binary::locate_seeded()?;
+    node.set_binary(&new);
+    node.set_env("HOLDFAST_SEEDED_BUG", "next-level");
+    let cluster = Cluster::resume(vec![node], Scratch::new()?).await?;
+    let options = NodeOptions::default();
+    let mut nodes = LevelCluster { cluster, options, old: Binary::locate()?, old_level: FLOOR.0, new };
+    nodes.wait_levels(0, FLOOR.0, json!([NEXT])).await?;
     nodes.rejected_command().await;
-    nodes.wait_levels(0, 1, json!([NEXT, NEXT, null])).await?;
-
-    nodes.upgrade(2).await?;
-    nodes.wait_levels(0, RELEASED_LEVEL.0, json!([NEXT, NEXT, NEXT])).await?;
-    nodes.transfer_to_first().await?;
-    nodes.rejected_command().await;
-    nodes.wait_levels(0, RELEASED_LEVEL.0, json!([NEXT, NEXT, NEXT])).await?;
-    if nodes.old_level >= RELEASED_LEVEL.0 {
-        nodes.restart(1, false)?;
-        nodes.cluster.wait_node_serving(1).await?;
-    }
-    Ok(())
+    // The way back to the last release is still open.
+    nodes.restart(0, false)?;
+    nodes.cluster.wait_node_serving(0).await
 }
 
 #[tokio::test]
-async fn a_session_is_not_ended_without_its_lock_delay() -> Result<()> {
-    let cluster = Cluster::start_with(1, &NodeOptions::default().with_level_max(4)).await?;
-    let session =
-        raw_request("PUT", "/v1/sessions/s").json(&json!({ "ttl_ms": 600_000, "lock_delay_ms": 30_000 }));
-    exchange(cluster.nodes()[0].addresses().api, &session.bytes()).await?.expect(201);
-    let shell = Shell::at(&cluster.endpoints())?;
-    let message = shell.refusal(EXIT_CONFLICT, &["session", "end", "s"])?;
-    ensure!(message.contains("cluster level 5"), "{message}");
-    shell.text(&["session", "get", "s"]).map(drop)
+async fn a_limit_below_the_floor_is_refused_before_the_data_is_touched() -> Result<()> {
+    let store = Fixture("4d293e7d-cases/blocking-set").unpack()?;
+    let below = (FLOOR.0 - 1).to_string();
+    let mut with_flag = store.node("n0")?;
+    with_flag.set_args(vec![format!("--max-cluster-level={below}")]);
+    let mut with_variable = store.node("n0")?;
+    with_variable.set_env("HOLDFAST_MAX_CLUSTER_LEVEL", &below);
+    let files = |node: &Node| {
+        let mut find = Command::new("find");
+        anyhow::Ok(String::from_utf8(
+            find.arg(node.data_dir()).args(["-printf", "%p %s %C@\\n"]).output()?.stdout,
+        )?)
+    };
+    let before = files(&with_flag)?;
+    ensure!(before.contains("identity"), "{before}");
+    for mut node in [with_flag, with_variable] {
+        std::fs::write(node.log(), "")?;
+        node.start()?;
+        let status = node.wait_exit(TIMEOUT).await?;
+        let message = node.log_tail();
+        ensure!(status.code() == Some(EXIT_USAGE), "{status}: {message}");
+        ensure!(message.contains("max-cluster-level") && message.contains(&FLOOR.0.to_string()), "{message}");
+        ensure!(files(&node)? == before, "the data directory has changed");
+    }
+    Ok(())
 }

@@ -1,29 +1,26 @@
-//! The history of a release moves to the layout of cluster level 5, under load and while members are killed.
+//! A conversion of the history that a release has left half done ends under this build, under load and with kills.
 
-use std::io::Write as _;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use holdfast_api::client::Client;
-use holdfast_tests::harness::{
-    Binary, Cluster, NodeOptions, OperationCounts, Workload, WorkloadOptions, soak,
-};
+use holdfast_tests::harness::{Cluster, Scratch, Workload, WorkloadOptions};
 use holdfast_tests::history::{Budget, Recording, check};
+use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
 
 use super::requests::{NodeApi, expect};
-use super::{STEP_TIMEOUT, eventually, versions, wait_for_equal_state_hashes};
+use super::{STEP_TIMEOUT, eventually, wait_for_equal_state_hashes};
+use crate::released::{Fixture, VOTERS};
 
+const HALF_CONVERTED: Fixture = Fixture("4d293e7d-cases/half-converted");
 const NAMESPACE: &str = "aged";
 const KEYS_PER_GROUP: usize = 100;
 const PENDING: &str = "holdfast_history_conversion_pending";
 const ABSENT: &str = "does not report its free disk space";
-const CONVERSION_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// One transaction, which writes the next version of each key of a group.
-#[derive(Debug, Clone, Copy)]
+/// A recorded transaction, which wrote the next version of each key of a group.
+#[derive(Debug, Clone, Copy, Deserialize)]
 struct Written {
     group: usize,
     round: usize,
@@ -38,20 +35,9 @@ impl Written {
             let exists = round == 0 || (round + number) % 37 != 0;
             (
                 format!("{group}/{number:02}"),
-                exists.then(|| format!("{group} {number} {round};").repeat(number / 2 + 1)),
+                exists.then(|| format!("{group} {number} {round};").repeat(number / 20 + 1)),
             )
         })
-    }
-
-    async fn write(api: &NodeApi, group: usize, round: usize) -> Result<Self> {
-        let planned = Self { group, round, revision: 0 };
-        let operations = planned.changes().map(|(key, value)| match value {
-            Some(value) => json!({ "put": { "key": key, "value": value } }),
-            None => json!({ "delete": { "key": key } }),
-        });
-        let request = api.post("txn").json(&json!({ "success": Vec::from_iter(operations) }));
-        let revision = expect(request, 200).await?["revision"].as_u64().context("no revision")?;
-        Ok(Self { revision, ..planned })
     }
 
     /// Reads its versions. Only a failed request is repeated, never a wrong answer.
@@ -67,40 +53,55 @@ impl Written {
     }
 }
 
+fn recorded() -> Result<Vec<Written>> {
+    let written: Vec<Written> =
+        serde_json::from_slice(&std::fs::read(HALF_CONVERTED.file("written.json")?)?)?;
+    ensure!(written.len() == 26, "{written:?}");
+    Ok(written)
+}
+
+async fn check_all(endpoint: &str) -> Result<()> {
+    let api = NodeApi::new(endpoint, NAMESPACE)?;
+    for written in recorded()? {
+        written.check(&api).await?;
+    }
+    Ok(())
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs an optimized server: make test-all"]
+#[ignore = "slow: make test-all"]
 async fn every_version_reads_the_same_during_and_after_a_conversion_with_kills() -> Result<()> {
-    let versions = versions()?;
-    // Snapshots flush the state, so that a restart finds it partly converted.
-    let options = NodeOptions { args: vec!["--raft-snapshot-entries=1000".to_owned()], env: Vec::new() }
-        .with_level_max(4);
-    let mut cluster = Cluster::start_binary(&versions[0], 3, &options).await?;
-    let result = Box::pin(convert(&mut cluster, &versions[1])).await;
+    let store = HALF_CONVERTED.unpack_at_recorded_addresses().await?;
+    // Without the third member, the history stays as it was recorded.
+    let two = store.resume(&VOTERS[..2]).await?;
+    for (index, endpoint) in two.endpoints().iter().enumerate() {
+        check_all(endpoint).await?;
+        ensure!(two.metric(index, PENDING).await? == 1.0, "the recorded conversion has ended");
+    }
+    drop(two);
+
+    let mut cluster = store.resume(&VOTERS).await?;
+    let result = Box::pin(convert(&mut cluster)).await;
     result.map_err(|error| cluster.explain(error))
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs root: make test-all"]
 async fn a_conversion_waits_for_a_member_that_is_full_or_down_and_says_so() -> Result<()> {
-    let mut cluster =
-        Cluster::start_on_disks(&Binary::locate()?, 3, &NodeOptions::default().with_level_max(4), 512 << 20)
-            .await?;
-    let result = wait_for_member(&mut cluster).await;
+    let store = HALF_CONVERTED.unpack_at_recorded_addresses().await?;
+    let mut nodes: Vec<_> = VOTERS.iter().map(|name| store.node(name)).collect::<Result<_>>()?;
+    let full = &mut nodes[2];
+    full.mount_disk(512 << 20)?;
+    // The disk hides the member's directory.
+    HALF_CONVERTED.unpack_into(full.data_dir().parent().context("a folder")?)?;
+    full.disk()?.fill("filler", 4 << 20)?;
+    let mut cluster = Cluster::resume(nodes, Scratch::new()?).await?;
+    let result = wait_for_member(&mut cluster, 2).await;
     result.map_err(|error| cluster.explain(error))
 }
 
-async fn wait_for_member(cluster: &mut Cluster) -> Result<()> {
-    let leader = cluster.wait_leader().await?;
-    let member = (leader + 1) % 3;
-    let api = NodeApi::new(&cluster.endpoints()[leader], NAMESPACE)?;
-    api.create_namespace().await?;
-    let written = [Written::write(&api, 0, 0).await?, Written::write(&api, 0, 1).await?];
-
-    cluster.nodes()[member].disk()?.fill("filler", 4 << 20)?;
+async fn wait_for_member(cluster: &mut Cluster, member: usize) -> Result<()> {
     wait_for_metric(cluster, member, "holdfast_disk_is_full", 1.0).await?;
-    // After a restart, no member has a report from before the disk was filled.
-    restart(cluster, &[leader, (leader + 2) % 3]).await?;
-    Client::builder(cluster.endpoints()).build()?.raise_cluster_level(5).await?;
     let needs = format!("member n{member} needs");
     wait_for_warning(cluster, &needs, 0).await?;
     // The figure is the size of the state, which grows by a memtable block of 1 MiB with the first write-back.
@@ -109,14 +110,13 @@ async fn wait_for_member(cluster: &mut Cluster) -> Result<()> {
     let earlier = count_in_logs(cluster, ABSENT);
     cluster.node_mut(member).kill()?;
     wait_for_warning(cluster, ABSENT, earlier).await?;
+    let leader = cluster.wait_leader().await?;
     ensure!(cluster.metric(leader, PENDING).await? == 1.0, "the history was converted without the member");
-    written[0].check(&api).await?;
 
     cluster.nodes()[member].disk()?.remove_file("filler")?;
     cluster.node_mut(member).start()?;
-    wait_for_metric(cluster, leader, PENDING, 0.0).await?;
-    written[0].check(&api).await?;
-    written[1].check(&api).await
+    wait_for_metric(cluster, member, PENDING, 0.0).await?;
+    check_all(&cluster.endpoints()[member]).await
 }
 
 async fn wait_for_metric(cluster: &Cluster, index: usize, metric: &str, value: f64) -> Result<()> {
@@ -138,81 +138,42 @@ async fn wait_for_warning(cluster: &Cluster, text: &str, earlier: usize) -> Resu
         .await
 }
 
-async fn convert(cluster: &mut Cluster, new: &Binary) -> Result<()> {
-    let apis: Vec<_> =
-        cluster.endpoints().iter().map(|url| NodeApi::new(url, NAMESPACE)).collect::<Result<_>>()?;
-    let admin = Client::builder(cluster.endpoints()).build()?;
-    admin.raise_cluster_level(4).await?;
-    let written = write_history(&apis[0]).await?;
-    for index in 0..3 {
-        cluster.node_mut(index).set_binary(new);
-        restart(cluster, &[index]).await?;
-    }
-    ensure!(cluster.metric(0, PENDING).await? == 0.0, "an upgrade alone has started the conversion");
-
+async fn convert(cluster: &mut Cluster) -> Result<()> {
+    let endpoints = cluster.endpoints();
     let load =
         WorkloadOptions { rounds: u32::MAX, pace: Duration::from_millis(20), ..WorkloadOptions::default() };
-    let workload = Workload::new(load, cluster.endpoints());
+    let workload = Workload::new(load, endpoints.clone());
     let stop = CancellationToken::new();
     let reads = async {
-        for (written, api) in written.iter().cycle().step_by(7).zip(apis.iter().cycle()) {
-            written.check(api).await?;
-            if stop.is_cancelled() {
-                break;
-            }
+        for endpoint in endpoints.iter().cycle().take_while(|_| !stop.is_cancelled()) {
+            check_all(endpoint).await?;
         }
         Ok(())
     };
-    let began = Instant::now();
     let kills = async {
         let _stops = stop.drop_guard_ref();
-        admin.raise_cluster_level(5).await?;
-        kill_until_converted(cluster, &workload).await
+        // A follower, the leader and all members in turn, with some work in between.
+        for turn in 0..3 {
+            let leader = cluster.wait_leader().await?;
+            restart(cluster, [&[(leader + 1) % 3][..], &[leader], &[0, 1, 2]][turn]).await?;
+            let operations = workload.recorder().informative() + 100;
+            workload.recorder().wait_informative(operations, STEP_TIMEOUT).await?;
+        }
+        for index in 0..3 {
+            wait_for_metric(cluster, index, PENDING, 0.0).await?;
+        }
+        Ok(())
     };
-    let (kills, ..) = tokio::try_join!(kills, reads, workload.run(&stop))?;
-    let took = began.elapsed();
-    ensure!(kills >= soak::amount(1, 4), "the conversion ended after only {kills} kills");
+    tokio::try_join!(kills, reads, workload.run(&stop))?;
 
-    let checks = written.iter().zip(apis.iter().cycle()).map(|(written, api)| written.check(api));
-    stream::iter(checks).buffer_unordered(3).try_collect::<()>().await?;
-    wait_for_equal_state_hashes(&apis[cluster.wait_leader().await?]).await?;
+    for endpoint in &endpoints {
+        check_all(endpoint).await?;
+    }
+    wait_for_equal_state_hashes(&NodeApi::new(&endpoints[cluster.wait_leader().await?], NAMESPACE)?).await?;
     let recording = Recording { history: workload.recorder().history(), ..Recording::default() };
     let report = check(&recording, Budget::default());
     ensure!(report.is_clean(), "{}", report.explain(&recording.history.operations));
-    let counts = OperationCounts::of(&recording.history);
-    let versions = written.len() * KEYS_PER_GROUP;
-    // Not through `println!`, which the test runner captures.
-    writeln!(std::io::stdout(), "conversion: {versions} versions in {took:.0?}, {kills} kills, {counts:?}")?;
     Ok(())
-}
-
-async fn write_history(api: &NodeApi) -> Result<Vec<Written>> {
-    api.create_namespace().await?;
-    let mut written = Vec::new();
-    for round in 0..soak::amount(25, 100) {
-        let writes = (0..soak::amount(2, 100)).map(|group| Written::write(api, group, round));
-        written.extend(stream::iter(writes).buffered(4).try_collect::<Vec<_>>().await?);
-    }
-    Ok(written)
-}
-
-/// Kills the leader, a follower and all members in turn, with some work in between. Returns how often.
-async fn kill_until_converted(cluster: &mut Cluster, workload: &Workload) -> Result<usize> {
-    let began = Instant::now();
-    let mut kills = 0;
-    loop {
-        let operations = workload.recorder().informative() + soak::amount(100, 1_500);
-        workload.recorder().wait_informative(operations, STEP_TIMEOUT).await?;
-        let leader = cluster.wait_leader().await?;
-        if kills > 0 && cluster.metric(leader, PENDING).await? == 0.0 {
-            return Ok(kills);
-        }
-        ensure!(began.elapsed() < CONVERSION_TIMEOUT, "the conversion has not ended");
-        if kills < soak::amount(1, 12) {
-            restart(cluster, [&[leader][..], &[(leader + 1) % 3], &[0, 1, 2]][kills % 3]).await?;
-            kills += 1;
-        }
-    }
 }
 
 async fn restart(cluster: &mut Cluster, members: &[usize]) -> Result<()> {

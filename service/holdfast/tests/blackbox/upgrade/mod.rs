@@ -28,7 +28,6 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use futures_util::future::try_join_all;
-use holdfast_core::domain::RELEASED_LEVEL;
 use holdfast_tests::harness::{
     Binary, Cluster, Node, NodeOptions, OperationCounts, Polled, Recorder, Scratch, Workload,
     WorkloadOptions, poll, save_recording, soak,
@@ -64,12 +63,7 @@ async fn a_cluster_under_load_rolls_between_the_release_and_this_build() -> Resu
     };
     let mut args = NODE_ARGS.map(str::to_owned).to_vec();
     args.push(format!("--peer-key-file={}", secret("peer-key", &format!("{}A=", "aB".repeat(21)))?));
-    let mut options = NodeOptions { args, env: Vec::new() };
-    // The way back to the last release needs no setting.
-    let old_level = versions[0].supported_level()?;
-    if old_level < RELEASED_LEVEL.0 {
-        options = options.with_level_max(old_level);
-    }
+    let options = NodeOptions { args, env: Vec::new() };
     let mut cluster = Cluster::start_binary(&versions[0], 3, &options).await?;
     // The harness forms a cluster without a token, so each member requires it from its first restart on.
     let token_file = secret("admin-token", ADMIN_TOKEN)?;
