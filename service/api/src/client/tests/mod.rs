@@ -1,6 +1,7 @@
 //! Tests of the client against a mock server: its requests, its retries and the results that it reports.
 
 mod backup;
+mod caches;
 mod compat;
 mod config;
 mod credentials;
