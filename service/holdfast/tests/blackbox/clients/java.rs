@@ -10,6 +10,7 @@ use holdfast_tests::harness::{AccessMode, Binary, Cluster, Polled, Scratch, Shel
 use jiff::Timestamp;
 use tokio::process::{Child, Command};
 
+use super::packages::MANUALS;
 use super::{java, run, without_settings};
 
 /// The time for three JVMs to start beside each other.
@@ -53,9 +54,9 @@ async fn the_tests_of_the_config_pass_without_spring_cloud() -> Result<()> {
     suite("no-cloud", &["--select-class=dev.holdfast.tests.SpringConfigTest"]).await
 }
 
-/// Returns the projects with the examples, one for each Spring Boot.
-async fn projects() -> Result<Vec<PathBuf>> {
-    let printed = run(&mut without_settings(in_checkout(".ci/tools/get-java-examples"))).await?;
+/// Returns the projects with the examples of a manual, one for each Spring Boot.
+async fn projects(manual: &str) -> Result<Vec<PathBuf>> {
+    let printed = run(without_settings(in_checkout(".ci/tools/get-java-examples")).arg(manual)).await?;
     let projects: Vec<_> = printed.lines().map(PathBuf::from).collect();
     ensure!(projects.len() == 2, "{printed}");
     Ok(projects)
@@ -73,8 +74,15 @@ fn shop(project: &Path) -> Command {
 #[tokio::test]
 #[ignore = "needs an outside program: make test-ecosystem"]
 async fn the_examples_of_the_client_and_of_tests_run() -> Result<()> {
+    for manual in MANUALS {
+        run_examples(manual).await.context(manual)?;
+    }
+    Ok(())
+}
+
+async fn run_examples(manual: &str) -> Result<()> {
     let cluster = Cluster::start(1).await?;
-    let projects = projects().await?;
+    let projects = projects(manual).await?;
     let script = r#"dev=$MAVEN_REPOSITORY/dev/holdfast
         libraries=$(tr : '\n' <tests/target/boot3.classpath | grep -E '/(httpcore5|jackson-core)-[^/]*$' | paste -sd:)
         java -cp "$(ls "$dev"/holdfast-client/*/*[0-9].jar | tail -n1):$libraries" "$0/Examples.java""#;
@@ -203,7 +211,7 @@ async fn three_replicas(project: &Path) -> Result<()> {
 #[tokio::test]
 #[ignore = "needs an outside program: make test-ecosystem"]
 async fn three_replicas_run_each_job_once_and_follow_releases() -> Result<()> {
-    for project in projects().await? {
+    for project in projects("docs/guides").await? {
         Box::pin(three_replicas(&project)).await.with_context(|| project.display().to_string())?;
     }
     Ok(())
@@ -225,7 +233,7 @@ async fn in_a_pod_the_application_needs_no_settings_and_names_a_missing_right() 
     let unbound = pod("unbound", &cluster.create_token("unbound").await?)?;
     let reader = pod("reader", &cluster.token_with_role("reader", "viewer", None).await?)?;
     let user = pod("user", &token)?;
-    for project in projects().await? {
+    for project in projects("docs/guides").await? {
         for (pod, missing) in [(&unbound, "shop/"), (&reader, "report")] {
             let output = shop(&project).env("HOLDFAST_POD_DIR", pod).output().await?;
             let printed = String::from_utf8_lossy(&output.stdout);

@@ -31,17 +31,12 @@ func main() {
 }
 "#;
 
-/// The current examples and those of the releases, each with the prefix of its keys.
-const PAGES: [(&str, &str); 4] = [
-    ("docs/guides/clients.md", "blog/"),
-    ("tests/fixtures/eb45051/examples.md", "app/"),
-    ("tests/fixtures/fbbdfd7f/examples.md", "app/"),
-    ("tests/fixtures/295b785a/examples.md", "blog/"),
-];
+/// The folders with today's guides, and with the examples of the previous release's.
+pub(super) const MANUALS: [&str; 2] = ["docs/guides", "tests/fixtures/4d293e7d/examples"];
 
 /// Returns the code blocks of a page in this language.
-fn examples(page: &str, language: &str) -> Result<Vec<String>> {
-    let page = std::fs::read_to_string(in_checkout(page))?;
+fn examples(manual: &str, page: &str, language: &str) -> Result<Vec<String>> {
+    let page = std::fs::read_to_string(in_checkout(manual).join(page))?;
     let blocks = page.split("```").filter_map(|block| block.strip_prefix(language)?.strip_prefix('\n'));
     Ok(blocks.map(str::to_owned).collect())
 }
@@ -86,12 +81,12 @@ impl Project {
 #[tokio::test]
 #[ignore = "needs an outside program: make test-ecosystem"]
 async fn the_python_client_installs_from_a_wheel_and_from_git_and_runs_the_examples() -> Result<()> {
-    try_join_all(PAGES.map(python_examples)).await.map(drop)
+    try_join_all(MANUALS.map(python_examples)).await.map(drop)
 }
 
-async fn python_examples((page, prefix): (&str, &str)) -> Result<()> {
+async fn python_examples(manual: &str) -> Result<()> {
     let project = Project::new().await?;
-    let examples = examples(page, "python")?;
+    let examples = examples(manual, "clients.md", "python")?;
     let first = examples.first().context("there is an example")?;
     ensure!(first.lines().count() <= 5 && first.contains(".lock("), "{first}");
     project.write("first.py", first)?;
@@ -112,19 +107,19 @@ async fn python_examples((page, prefix): (&str, &str)) -> Result<()> {
     project.sh(install).await?;
     assert_eq!(project.sh("from-git/bin/python first.py; holdfast config get report/status").await?, "ready");
     let printed = project.sh("from-wheel/bin/python examples.py").await?;
-    assert_eq!(printed, format!("leader: 10.0.0.7:8080\nput {prefix}theme\ndelete {prefix}theme\nsent\n"));
+    assert_eq!(printed, "leader: 10.0.0.7:8080\nput blog/theme\ndelete blog/theme\nsent\n");
     Ok(())
 }
 
 #[tokio::test]
 #[ignore = "needs an outside program: make test-ecosystem"]
 async fn a_go_module_outside_the_checkout_runs_the_examples() -> Result<()> {
-    try_join_all(PAGES.map(go_examples)).await.map(drop)
+    try_join_all(MANUALS.map(go_examples)).await.map(drop)
 }
 
-async fn go_examples((page, prefix): (&str, &str)) -> Result<()> {
+async fn go_examples(manual: &str) -> Result<()> {
     let project = Project::new().await?;
-    let go = examples(page, "go")?;
+    let go = examples(manual, "clients.md", "go")?;
     ensure!(
         go.first().is_some_and(|first| first.lines().count() <= 5 && first.contains(".WithLock(")),
         "{go:?}"
@@ -139,7 +134,7 @@ async fn go_examples((page, prefix): (&str, &str)) -> Result<()> {
         go run . "$(cat endpoint)""#;
     assert_eq!(
         project.sh(script).await?,
-        format!("held: true\nleader: 10.0.0.7:8080\ntheme set: true\n{prefix}theme forest\nready\n")
+        "held: true\nleader: 10.0.0.7:8080\ntheme set: true\nblog/theme forest\nready\n"
     );
     Ok(())
 }
@@ -147,18 +142,13 @@ async fn go_examples((page, prefix): (&str, &str)) -> Result<()> {
 #[tokio::test]
 #[ignore = "needs an outside program: make test-ecosystem"]
 async fn a_shell_holds_a_lock_across_steps_as_in_the_examples() -> Result<()> {
-    let pages = [
-        "docs/guides/locks.md",
-        "tests/fixtures/eb45051/examples.md",
-        "tests/fixtures/fbbdfd7f/examples.md",
-        "tests/fixtures/295b785a/examples.md",
-    ];
-    try_join_all(pages.map(shell_example)).await.map(drop)
+    try_join_all(MANUALS.map(shell_example)).await.map(drop)
 }
 
-async fn shell_example(page: &str) -> Result<()> {
+async fn shell_example(manual: &str) -> Result<()> {
     let project = Project::new().await?;
-    let steps = examples(page, "sh")?.into_iter().find(|example| example.contains("lock acquire"));
+    let steps =
+        examples(manual, "locks.md", "sh")?.into_iter().find(|example| example.contains("lock acquire"));
     let steps = steps.context("there is an example of `lock acquire`")?.replace("./deploy", "echo deploy");
     let printed = project.sh(&steps).await?;
     ensure!(printed.starts_with("renewed lock deploy for 15m0s\ndeploy --fencing-token "), "{printed}");
@@ -170,12 +160,14 @@ async fn shell_example(page: &str) -> Result<()> {
 #[ignore = "needs an outside program: make test-ecosystem"]
 async fn the_packed_typescript_client_runs_in_an_empty_project_on_the_oldest_and_the_newest_node()
 -> Result<()> {
-    typescript_examples("docs/guides/typescript.md").await?;
-    typescript_examples("tests/fixtures/295b785a/examples.md").await
+    for manual in MANUALS {
+        typescript_examples(manual).await.context(manual)?;
+    }
+    Ok(())
 }
 
-async fn typescript_examples(page: &str) -> Result<()> {
-    let examples = examples(page, "ts")?;
+async fn typescript_examples(manual: &str) -> Result<()> {
+    let examples = examples(manual, "typescript.md", "ts")?;
     let first = examples.first().context("there is an example")?;
     ensure!(first.lines().count() <= 6 && first.contains(".withLock("), "{first}");
     // The compiler must turn `await using` into plain JavaScript, and need no types of Node.
@@ -212,11 +204,18 @@ async fn typescript_examples(page: &str) -> Result<()> {
 #[tokio::test]
 #[ignore = "needs an outside program: make test-ecosystem"]
 async fn the_examples_of_the_testing_guide_pass() -> Result<()> {
+    for manual in MANUALS {
+        testing_examples(manual).await.context(manual)?;
+    }
+    Ok(())
+}
+
+async fn testing_examples(manual: &str) -> Result<()> {
     let project = Project::new().await?;
     for (language, file) in
         [("python", "test_example_N.py"), ("go", "N/example_test.go"), ("ts", "N.test.mjs")]
     {
-        let examples = examples("docs/guides/testing.md", language)?;
+        let examples = examples(manual, "testing.md", language)?;
         ensure!(!examples.is_empty(), "the page has no `{language}` block");
         for (number, example) in examples.iter().enumerate() {
             project.write(&file.replace('N', &format!("{language}{number}")), example)?;
@@ -247,16 +246,8 @@ async fn the_examples_of_the_testing_guide_pass() -> Result<()> {
 
 #[tokio::test]
 #[ignore = "needs an outside program: make test-ecosystem"]
-async fn the_rust_examples_of_the_releases_run() -> Result<()> {
-    rust_examples("eb45051", "").await?;
-    let printed = rust_examples("fbbdfd7f", "live").await?;
-    ensure!(printed.ends_with("port 8080\n"), "{printed}");
-    Ok(())
-}
-
-/// Runs the examples that every release has, and then the further ones.
-async fn rust_examples(release: &str, further: &str) -> Result<String> {
-    let program = Binary::built(&format!("released-examples-{release}"))?;
+async fn the_rust_examples_of_the_previous_release_run() -> Result<()> {
+    let program = Binary::built("released-examples")?;
     let program = program.path().display();
     let project = Project::new().await?;
     let open = Cluster::start(1).await?;
@@ -265,13 +256,13 @@ async fn rust_examples(release: &str, further: &str) -> Result<String> {
     let name = Security::TLS_NAME;
     let script = format!(
         "'{program}' tls {secured} {name}
-        for example in environment connect config batch lock retry; do '{program}' $example {open}; done
+        for example in environment connect config lock; do '{program}' $example {open}; done
         mkfifo events
         '{program}' watch {open} >events &
         head -n1 events
         kill $!
         for key in base/port shop/port; do curl -fsS -o /dev/null -X PUT -d 8080 http://{open}/v1/namespaces/default/config/$key; done
-        for example in {further}; do '{program}' $example {open}; done"
+        '{program}' live {open}"
     );
     let printed = project.sh(&script).await?;
     let starts =
@@ -280,7 +271,8 @@ async fn rust_examples(release: &str, further: &str) -> Result<String> {
         printed.lines().zip(starts).filter(|(line, start)| line.starts_with(start)).count() == 5,
         "{printed}"
     );
-    Ok(printed)
+    ensure!(printed.ends_with("port 8080\n"), "{printed}");
+    Ok(())
 }
 
 /// Builds the command of a client's own tests, which start their own nodes.
