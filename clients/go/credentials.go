@@ -9,9 +9,13 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"regexp"
+	"slices"
 	"strings"
 	"sync/atomic"
+	"unicode"
 	"unicode/utf16"
+	"unicode/utf8"
 )
 
 const fileBytesMax = 4 << 20
@@ -120,16 +124,19 @@ func readEntry(path string) (string, error) {
 	text, err := readFile(path)
 	entry := firstEntry(string(text))
 	if err == nil && (entry == "" || !isHeaderText(entry)) {
-		err = fmt.Errorf("%s is empty, or is not text", path)
+		err = fmt.Errorf("%s has only blank lines and comments, or a control character", path)
 	}
 	return entry, err
 }
 
-// firstEntry returns the first line that is neither blank nor a comment.
+var comment = regexp.MustCompile(`(^|[\s\p{Z}])#.*`)
+
+// firstEntry returns the first line that has a letter or a digit outside its comment, without that comment.
 func firstEntry(text string) string {
 	for _, line := range strings.FieldsFunc(text, func(r rune) bool { return r == '\n' || r == '\r' }) {
-		if line = strings.TrimSpace(line); line != "" && line[0] != '#' {
-			return line
+		entry := strings.TrimSpace(comment.ReplaceAllString(line, ""))
+		if strings.ContainsFunc(entry, func(r rune) bool { return unicode.In(r, unicode.Letter, unicode.Number) }) {
+			return entry
 		}
 	}
 	return ""
@@ -146,16 +153,27 @@ func readFile(path string) ([]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", path, err)
 	}
+	text, isValid := decodeText(data)
+	if !isValid || strings.ContainsRune(text, 0) {
+		return nil, fmt.Errorf("%s is not UTF-8, or UTF-16 with a byte order mark; save the file as UTF-8", path)
+	}
+	return []byte(strings.NewReplacer("\ufeff", "", "\r\n", "\n", "\r", "\n").Replace(text)), nil
+}
+
+// decodeText follows a byte order mark. The standard library has no call for that.
+func decodeText(data []byte) (text string, isValid bool) {
 	for _, order := range []binary.ByteOrder{binary.LittleEndian, binary.BigEndian} {
 		if len(data) >= 2 && order.Uint16(data) == 0xfeff {
 			units := make([]uint16, len(data)/2)
 			for i := range units {
 				units[i] = order.Uint16(data[2*i:])
 			}
-			data = []byte(string(utf16.Decode(units)))
+			// Decode replaces an unpaired surrogate, so such text does not encode to the same units.
+			runes := utf16.Decode(units)
+			return string(runes), len(data)%2 == 0 && slices.Equal(utf16.Encode(runes), units)
 		}
 	}
-	return []byte(strings.NewReplacer("\ufeff", "", "\r\n", "\n", "\r", "\n").Replace(string(data))), nil
+	return string(data), utf8.Valid(data)
 }
 
 func readAtMost(reader io.Reader, limit int) ([]byte, error) {

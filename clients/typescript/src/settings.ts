@@ -6,7 +6,7 @@ import { basename, join } from "node:path";
 
 import type { ClientOptions } from "./api/client.js";
 import { checkOptions, label } from "./arguments.js";
-import { parseToken, readText, tlsContext, tokenFromFile } from "./http/credentials.js";
+import { firstEntry, parseToken, readText, tlsContext, tokenFromFile } from "./http/credentials.js";
 import type { EndpointSettings } from "./http/endpoint.js";
 import { proxyFor } from "./http/proxy.js";
 
@@ -75,8 +75,7 @@ function podFile(name: string): string | undefined {
 
 function podText(name: string): string | undefined {
   const path = podFile(name);
-  const text = path === undefined ? "" : readText(path).trim();
-  return text === "" ? undefined : text;
+  return path === undefined ? undefined : firstEntry(readText(path));
 }
 
 function splitList(text: string | undefined): string[] {

@@ -1,5 +1,6 @@
 """Tokens and TLS contexts that follow their files. While a file is unusable, its last contents stay in effect."""
 
+import codecs
 import re
 import ssl
 from contextlib import suppress
@@ -11,8 +12,9 @@ _TEXT_BYTES_MAX = 16 << 10
 
 
 def first_entry(text: str, source: object) -> str:
-    """Returns the first line that is neither blank nor a comment."""
-    entry = next((line for line in map(str.strip, text.splitlines()) if line and not line.startswith("#")), "")
+    """Returns the first line that has a letter or a digit outside its comment, without that comment."""
+    lines = (re.sub(r"(^|\s)#.*", "", line).strip() for line in re.split(r"[\r\n]", text))
+    entry = next((line for line in lines if any(map(str.isalnum, line))), "")
     if not re.fullmatch(r"[!-~]+", entry):
         raise SetupError(f"{source}: expected a line of visible ASCII characters")
     return entry
@@ -26,11 +28,15 @@ def read_entry(path: Path) -> str:
         raise SetupError(f"{path}: {error.strerror}") from error
     if len(data) > _TEXT_BYTES_MAX:
         raise SetupError(f"{path}: the file is larger than {_TEXT_BYTES_MAX} bytes")
-    return first_entry(_decode(data), path)
+    return first_entry(_decode(data, path), path)
 
 
-def _decode(data: bytes) -> str:
-    return data.decode("utf-16" if data.startswith((b"\xff\xfe", b"\xfe\xff")) else "utf-8-sig", "replace")
+def _decode(data: bytes, path: Path) -> str:
+    with suppress(UnicodeDecodeError):
+        text = data.decode("utf-16" if data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)) else "utf-8")
+        if "\0" not in text:
+            return text.replace("\ufeff", "")
+    raise SetupError(f"{path} is not UTF-8, or UTF-16 with a byte order mark; save the file as UTF-8")
 
 
 class Token:
@@ -65,7 +71,7 @@ class Tls:
 
     def context(self) -> ssl.SSLContext:
         """Returns the same object for as long as the files do not change."""
-        with suppress(OSError):
+        with suppress(OSError, SetupError):
             # gevent replaces the class. asyncio rejects a context of the earlier one.
             if (contents := self._read()) != self._contents or self._class is not ssl.SSLContext:
                 self._context, self._contents, self._class = self._load(), contents, ssl.SSLContext
@@ -80,7 +86,7 @@ class Tls:
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         if self._ca:
             # PEM must be ASCII here, also in comments. An empty text would raise another type of error.
-            pem = _decode(self._ca.read_bytes()).encode("ascii", "ignore").decode()
+            pem = _decode(self._ca.read_bytes(), self._ca).encode("ascii", "ignore").decode()
             context.load_verify_locations(cadata="\n".join(pem.splitlines()) + "\n")
         elif self._is_used:
             context.load_default_certs()

@@ -12,10 +12,25 @@ const BYTE_ORDER_MARKS = new Map([
   ["feff", "utf-16be"],
 ]);
 
-/** Reads UTF-8, or UTF-16 as PowerShell writes it, without a byte order mark. */
+/** Reads UTF-8, or UTF-16 with a byte order mark as PowerShell writes it. */
 export function readText(path: string): string {
   const bytes = readFileSync(path);
-  return new TextDecoder(BYTE_ORDER_MARKS.get(bytes.toString("hex", 0, 2))).decode(bytes);
+  const decoder = new TextDecoder(BYTE_ORDER_MARKS.get(bytes.toString("hex", 0, 2)), { fatal: true });
+  try {
+    const text = decoder.decode(bytes);
+    if (!text.includes("\0")) {
+      return text;
+    }
+  } catch {
+    // The decoder's error names no remedy.
+  }
+  throw new TypeError(`${path} is not UTF-8, or UTF-16 with a byte order mark; save the file as UTF-8`);
+}
+
+/** Returns the first line that has a letter or a digit outside its comment, without that comment. */
+export function firstEntry(text: string): string | undefined {
+  const lines = text.split(/[\r\n]/).map((line) => line.replace(/(^|\s)#.*/s, "").trim());
+  return lines.find((line) => /[\p{L}\p{N}]/u.test(line));
 }
 
 /** Returns a function that reads the files again. While they are unusable, it returns their last usable contents. */
@@ -45,16 +60,15 @@ function reloading<Parsed>(paths: string[], parse: (texts: string[]) => Parsed):
 }
 
 export function parseToken(text: string): string {
-  const token = text.trim();
+  const token = firstEntry(text) ?? "";
   if (!/^[!-~]+$/.test(token)) {
     throw new TypeError("a token must be one word of ASCII characters");
   }
   return token;
 }
 
-/** The token is the file's first line that is not empty. */
 export function tokenFromFile(path: string): () => string {
-  return reloading([path], ([text = ""]) => parseToken(/\S.*/.exec(text)?.[0] ?? ""));
+  return reloading([path], ([text = ""]) => parseToken(text));
 }
 
 /** Node would silently ignore a CA that it cannot parse, and all that follow it. */

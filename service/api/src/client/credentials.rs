@@ -106,7 +106,7 @@ fn authorization(token: &str) -> Option<HeaderValue> {
     Some(value)
 }
 
-/// Reads the first line of a file that is neither blank nor a comment. `kind` names the file in errors.
+/// Reads the first [entry](text::entries) of a file. `kind` names the file in errors.
 pub(super) fn first_entry(kind: &str, path: &Path) -> Result<String, SetupError> {
     let file = File::open(path).map_err(|error| SetupError::file(kind, path, error))?;
     let entry = text::first_entry(file).map_err(|error| SetupError::file(kind, path, error))?;

@@ -18,6 +18,7 @@ mod requests;
 mod settings;
 mod sharing;
 mod succession;
+mod token_files;
 mod waiting;
 mod watches;
 

@@ -86,10 +86,7 @@ final class Settings {
     Function<Endpoint, String> tokens() {
         Path file = tokenFile();
         if (file == null) {
-            String token = variable(TOKEN);
-            if (token != null && !Names.isHeaderText(token)) {
-                throw new IllegalArgumentException("the token contains a control character");
-            }
+            String token = fixedToken();
             return endpoint -> token;
         }
         Supplier<String> token =
@@ -103,6 +100,15 @@ final class Settings {
     String clientName() {
         String name = variable(CLIENT_NAME);
         return Names.shortened(name == null ? hostName() + ":" + programName() : name, NAME_BYTES_MAX);
+    }
+
+    /** The variable is often a whole file, from a Secret. */
+    private String fixedToken() {
+        try {
+            return variable(TOKEN) == null ? null : TextFiles.firstEntry(variable(TOKEN));
+        } catch (IOException e) {
+            throw new IllegalArgumentException("cannot use the token: " + e.getMessage(), e);
+        }
     }
 
     private Path tokenFile() {

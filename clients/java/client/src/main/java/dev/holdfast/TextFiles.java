@@ -4,6 +4,9 @@ import java.io.BufferedInputStream;
 import java.io.FileInputStream;
 import java.io.IOException;
 import java.io.InputStream;
+import java.nio.ByteBuffer;
+import java.nio.charset.CharacterCodingException;
+import java.nio.charset.Charset;
 import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
 import java.nio.file.Path;
@@ -13,10 +16,14 @@ import java.util.List;
 import java.util.Map;
 import java.util.Set;
 import java.util.function.Supplier;
+import java.util.regex.Pattern;
 
 /** Reads the small text files that hold settings and credentials. */
 final class TextFiles {
     private static final int BYTES_MAX = 4 << 20;
+    private static final Set<Character> UTF_16_MARKS = Set.of('\ufeff', '\ufffe');
+    private static final String NOT_TEXT = " is not UTF-8, or UTF-16 with a byte order mark; save the file as UTF-8";
+    private static final Pattern COMMENT = Pattern.compile("(?sU)(^|\\s+)#.*");
 
     private TextFiles() {}
 
@@ -34,19 +41,29 @@ final class TextFiles {
         if (bytes.length > BYTES_MAX) {
             throw new IOException(file + " has more than " + BYTES_MAX + " bytes");
         }
-        // UTF-8 has neither of the two bytes of that mark.
-        boolean isUtf16 = bytes.length > 0 && Byte.toUnsignedInt(bytes[0]) >= 0xfe;
-        return new String(bytes, isUtf16 ? StandardCharsets.UTF_16 : StandardCharsets.UTF_8).replace("\ufeff", "");
+        ByteBuffer buffer = ByteBuffer.wrap(bytes);
+        boolean isUtf16 = bytes.length >= 2 && UTF_16_MARKS.contains(buffer.getChar(0));
+        Charset charset = isUtf16 ? StandardCharsets.UTF_16 : StandardCharsets.UTF_8;
+        String text;
+        try {
+            text = charset.newDecoder().decode(buffer).toString();
+        } catch (CharacterCodingException e) {
+            throw new IOException(file + NOT_TEXT, e);
+        }
+        if (text.contains("\0")) {
+            throw new IOException(file + NOT_TEXT);
+        }
+        return text.replace("\ufeff", "");
     }
 
-    /** Returns the first line that is neither blank nor a comment. */
+    /** Returns the first line that has a letter or a digit outside its comment, without that comment. */
     static String firstEntry(String text) throws IOException {
         return text.lines()
-                .map(String::strip)
-                .filter(line -> !line.isEmpty() && !line.startsWith("#"))
+                .map(line -> COMMENT.matcher(line).replaceFirst("").strip())
+                .filter(entry -> entry.codePoints().anyMatch(Character::isLetterOrDigit))
                 .findFirst()
                 .filter(Names::isHeaderText)
-                .orElseThrow(() -> new IOException("it is empty, or is not text"));
+                .orElseThrow(() -> new IOException("it has only blank lines and comments, or a control character"));
     }
 
     /**
