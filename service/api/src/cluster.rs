@@ -77,8 +77,9 @@ pub struct ClusterView {
     /// Addresses of the responding node. Available even before it belongs to a cluster.
     #[serde(rename = "self")]
     pub this_node: NodeView,
-    /// Deprecated: always `open`, for clients that know no other value. `access` has the mode of a secure node.
-    #[deprecated(note = "it is `open` in every mode; use `ClusterStatus::access`")]
+    /// Always `open`, in every mode. `access` has the mode of a secure node.
+    // The clients of the previous release cannot decode a status without it.
+    #[serde(default)]
     pub policy: AccessPolicy,
     /// Disk status of the responding node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -196,11 +197,11 @@ pub struct MemberProblem {
     /// handshake; `clock` for a clock that differs from the responding node's, and `settings` for a flag that does, or that is unsafe;
     /// `erase` for erased values that a member has failed to remove from its files;
     /// `etcd` or `zookeeper` for a port that serves no client; `predecessor` for a replaced cluster that may still
-    /// serve. Later versions may add causes.
+    /// serve; `version` for a release that cannot run beside the responding node's. Later versions may add causes.
     pub cause: String,
     /// Human-readable description that follows the member's name.
     pub detail: String,
-    /// For the causes `etcd` and `zookeeper`, the namespace that the port would serve. Absent before 0.4.0.
+    /// For the causes `etcd` and `zookeeper`, the namespace that the port would serve.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub namespace: Option<String>,
 }
@@ -304,12 +305,13 @@ pub struct NodeView {
 }
 
 /// The access policy of a cluster.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum AccessPolicy {
     /// Any client can read and write all data and acquire any lock. For trusted networks only. Cluster
     /// administration may still require an admin token.
+    #[default]
     Open,
 }
 

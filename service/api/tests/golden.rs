@@ -137,7 +137,7 @@ fn member(id: NodeId, role: MemberRole) -> MemberView {
         lag: Some(0),
         health: Some(Health::Ok),
         last_ack_ms: Some(40),
-        version: Some(text("0.1.0")),
+        version: Some(text("1.2.3")),
         state_hash_ok: Some(true),
     }
 }
@@ -177,14 +177,13 @@ fn cluster() -> ClusterView {
             },
         ],
         this_node: node(),
-        #[expect(deprecated, reason = "released clients need the field")]
         policy: AccessPolicy::Open,
         disk: Some(DiskView { room: DiskRoom::Ample, free_bytes: 90_000, reserve_bytes: 5_000 }),
         joint: Some([vec![N1], vec![N1, N2]]),
         removed: vec![NodeId(7)],
         quorum_ack_ms: Some(12),
         snapshot_progress: Some(SnapshotProgress { bytes_done: 10, bytes_total: 20 }),
-        version: Some(text("0.1.0")),
+        version: Some(text("1.2.3")),
     }
 }
 
@@ -751,7 +750,7 @@ fn the_gossip_view_matches_the_golden_file() {
         fsync_p99_us: Some(2_500),
         disk_free_bytes: Some(90_000),
         quorum_ack_ms: Some(40),
-        version: text("0.1.0"),
+        version: text("1.2.3"),
         leaving: false,
     };
     let follower = NodeRecord {
@@ -877,4 +876,12 @@ fn releases() {
     );
     check("release_list", &pinned::<ReleaseList>(include_str!("golden/release_list.json")));
     check("release_status", &pinned::<ReleaseStatus>(include_str!("golden/release_status.json")));
+}
+
+#[test]
+fn a_cluster_status_needs_no_policy() {
+    let mut status: serde_json::Value = serde_json::from_str(include_str!("golden/cluster.json")).unwrap();
+    let whole: ClusterView = serde_json::from_value(status.clone()).unwrap();
+    status.as_object_mut().unwrap().remove("policy").unwrap();
+    assert_eq!(serde_json::from_value::<ClusterView>(status).unwrap(), whole);
 }

@@ -109,7 +109,6 @@ impl Service {
                 gossip: config.gossip_advertised.clone(),
                 ops: config.ops_advertised.clone(),
             },
-            #[expect(deprecated, reason = "released clients need the field")]
             policy: AccessPolicy::Open,
             disk: Some(disk(self.data.space())),
             joint: status.membership.is_joint().then(|| [ids(old), ids(new)]),

@@ -156,7 +156,6 @@ impl ClusterModel {
             membership_log_id: disk.membership.as_ref().map(|now| now.log_id.clone()),
             members: members.unwrap_or_default(),
             this_node,
-            #[expect(deprecated, reason = "released clients need the field")]
             policy: AccessPolicy::Open,
             disk: None,
             joint: None,
