@@ -98,8 +98,7 @@ func (a acquisition) newClaim(ctx context.Context) (*claim, error) {
 		lockOptions: a.lockOptions,
 		id:          randomID(),
 		locks:       a.locks,
-		goroutine:   a.currentGoroutine(),
-		cancelledBy: a.cancellers(ctx),
+		cancelledBy: cancellers(ctx),
 		settled:     make(chan struct{}),
 		wake:        make(chan struct{}, 1),
 	}
@@ -135,28 +134,10 @@ func (a acquisition) hold(caller context.Context, c *claim) error {
 	defer time.AfterFunc(time.Second, func() { a.warnIfNested(caller, c.want) }).Stop()
 
 	startedAt := a.now()
-	err := a.awaitGrant(ctx, c)
-	// Below cluster level 5, a minimum hold is a request of its own.
-	separateHold := a.minHold > 0 && (errors.Is(err, Code("invalid-field")) || errors.Is(err, Code("not-caught-up")))
-	if separateHold {
-		a.minHold = 0
-		err = a.awaitGrant(ctx, c)
-	}
-	if err != nil {
+	if err := a.awaitGrant(ctx, c); err != nil {
 		return err
 	}
 	c.track(caller)
-	if separateHold {
-		body := encode(map[string]any{"min_hold_ms": milliseconds(c.minHold)})
-		r := request{method: http.MethodPost, path: c.path + "/hold", header: jsonHeader(), body: body, hedge: overdueAfter}
-		err := a.outlastOutage(ctx, func() error {
-			_, err := a.call(ctx, r)
-			return err
-		})
-		if err != nil {
-			return err
-		}
-	}
 	// A response that took long may describe a grant that has been revoked since, and a lease must not start half over.
 	if now := a.now(); now-startedAt > hedgeDelay || c.ownsSession && now-c.session.lease.renewedAt() > c.session.ttl/3 {
 		if err := a.outlastOutage(ctx, func() error { return c.session.renew(ctx, false) }); err != nil {

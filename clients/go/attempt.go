@@ -181,7 +181,6 @@ func classify(r *response, endpoint string) outcome {
 		return outcome{err: failure(AppliedUnknown, ErrProtocol, "status %d without a problem document", r.status)}
 	}
 	p.clusterID, p.problem, p.reason = r.clusterID(), string(r.body), p.Reason
-	p.pointer = p.Pointer
 	if seconds, err := strconv.ParseUint(r.header.Get("Retry-After"), 10, 32); err == nil && p.RetryAfterMS == 0 {
 		p.RetryAfterMS = int64(seconds) * 1000
 	}

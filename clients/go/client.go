@@ -44,10 +44,6 @@ type Config struct {
 	AttemptTimeout time.Duration
 	// Timeout limits a call with all its retries, excluding any wait for a lock. The default is 30 s.
 	Timeout time.Duration
-	// EndpointsOnly has no effect.
-	//
-	// Deprecated: All requests go to the endpoints.
-	EndpointsOnly bool
 	// Logger, if set, receives warnings, and failed attempts at the level Info. The warnings about a wait that
 	// looks nested, or that meets an outage, go to [slog.Default] otherwise.
 	Logger *slog.Logger
@@ -113,7 +109,6 @@ type transport struct {
 	attemptTimeout, timeout time.Duration
 	logger                  *slog.Logger
 	now                     func() time.Duration
-	avoidsInternals         bool // for tests, to show what public interfaces decide
 
 	open      context.Context
 	close     context.CancelFunc

@@ -65,8 +65,8 @@ func (t *transport) closeSessions(sessions []*Session) {
 // to return. It then ends the session, which frees its locks and deletes its ephemeral keys. The lock delay
 // applies to every lock that its holder has not released.
 //
-// If Close fails, the session expires after its TTL. That includes work that still runs, and a cluster that is
-// too old to apply the lock delay.
+// If Close fails, the session expires after its TTL. That includes work that still runs, so do not call
+// it from such work.
 func (s *Session) Close() error { return s.close(ErrReleased, s.transport.timeout) }
 
 func (s *Session) close(cause error, timeout time.Duration) error {
@@ -95,9 +95,9 @@ func stopSessions(cause error, sessions ...*Session) {
 	}
 }
 
-// awaitEnd waits for a claim that ends by itself. A handle does not, nor does the work that is calling.
+// awaitEnd waits for a claim that ends by itself. A handle does not.
 func (c *claim) awaitEnd(ctx context.Context) {
-	if c.inUse.Load() && (!c.scoped || c.goroutine.is(c.client.currentGoroutine())) {
+	if c.inUse.Load() && !c.scoped {
 		return
 	}
 	select {

@@ -120,6 +120,7 @@ func TestCloseLeavesTheSessionOfStuckWorkToExpire(t *testing.T) {
 }
 
 func TestCloseInsideTheWorkDoesNotFreeItsLock(t *testing.T) {
+	t.Parallel()
 	s := newLeaseServer(t)
 	err := s.WithLock(testContext(t), "a", func(ctx context.Context, _ *Lock) error {
 		s.Close()
@@ -142,17 +143,17 @@ func TestCloseAppliesTheLockDelayToAHandle(t *testing.T) {
 	})
 }
 
-func TestCloseNeverSkipsTheLockDelayOnAnOlderCluster(t *testing.T) {
+func TestACloseThatIsRejectedNeverSkipsTheLockDelay(t *testing.T) {
 	var queries lines
 	client := connect(t, Config{Endpoints: []string{deleteServer(t, func(w http.ResponseWriter, r *http.Request) {
 		fmt.Fprint(&queries, r.URL.RawQuery)
-		reject(400, "invalid-field", "no", false)(w, r)
+		reject(403, "forbidden", "no", false)(w, r)
 	})}})
 	client.now = stoppedClock
 	session := must(client.NewSession(testContext(t), SessionOptions{LockDelay: time.Second}))
 	must(client.Lock(testContext(t), "a", InSession(session)))
-	wantError(t, session.Close(), Code("invalid-field"))
-	wantError(t, session.Close(), Code("invalid-field"))
+	wantError(t, session.Close(), ErrForbidden)
+	wantError(t, session.Close(), ErrForbidden)
 	wantText(t, &queries, "lost=true, lost=true")
 }
 

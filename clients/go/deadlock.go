@@ -23,7 +23,6 @@ type want struct {
 	lockOptions
 	id          string // of the claim
 	locks       lockModes
-	goroutine   goroutine
 	cancelledBy []*want       // the locks whose end is certain to cancel the wait
 	settled     chan struct{} // closed when it no longer waits
 	wake        chan struct{} // receives when another claim of the session has ended
@@ -63,9 +62,9 @@ func (ws *wants) remove(w *want) {
 	ws.update(func() { ws.all = slices.DeleteFunc(ws.all, func(other *want) bool { return other == w }) })
 }
 
-// owns reports whether the caller of w has acquired other, or works under it.
+// owns reports whether the caller of w works under other.
 func (w *want) owns(other *want) bool {
-	return other.held && (slices.Contains(w.cancelledBy, other) || w.goroutine.is(other.goroutine))
+	return other.held && slices.Contains(w.cancelledBy, other)
 }
 
 // holding returns the field "holding" of a wait, or nil if it would be too long. That names the locks of the
@@ -113,7 +112,7 @@ func (ws *wants) holding(w *want) []string {
 	return ids
 }
 
-// isNested reports whether w is certain to conflict with locks that are released only after its wait.
+// isNested reports whether w is certain to conflict with locks whose end cancels its wait.
 func (ws *wants) isNested(w *want) bool {
 	ws.mutex.Lock()
 	defer ws.mutex.Unlock()
@@ -123,13 +122,10 @@ func (ws *wants) isNested(w *want) bool {
 			if !ok || !w.owns(outer) {
 				continue
 			}
-			// Another goroutine may release a handle, and a maximum hold ends without the work.
-			if outer.scoped && outer.maxHold == 0 || slices.Contains(w.cancelledBy, outer) {
-				if conflict(mode, held) {
-					return true
-				}
-				mode.permits += held.permits
+			if conflict(mode, held) {
+				return true
 			}
+			mode.permits += held.permits
 		}
 	}
 	return false
@@ -146,7 +142,8 @@ func (t *transport) warnIfNested(ctx context.Context, w *want) {
 		}
 	})
 	for _, outer := range suspects {
-		if ctx.Value(outer) != nil || w.goroutine.is(outer.goroutine) {
+		// To want the same lock as another user of the session is ordinary. A cycle through a different one is not.
+		if ctx.Value(outer) != nil || outer.session == w.session && !outer.locks.overlaps(w.locks) {
 			t.warnAlways("this wait may be nested in the lock that it waits for", "waits_at", w.place, "acquired_at", outer.place)
 			return
 		}
@@ -229,9 +226,8 @@ type scopeKey struct{}
 
 // cancellers returns the locks whose end is certain to cancel ctx. The scope alone proves nothing, because values
 // pass through WithoutCancel.
-func (t *transport) cancellers(ctx context.Context) []*want {
-	s, ok := ctx.Value(scopeKey{}).(*scope)
-	if ok && (ctx.Done() == s.done || t.descendsFrom(ctx, s.done)) {
+func cancellers(ctx context.Context) []*want {
+	if s, ok := ctx.Value(scopeKey{}).(*scope); ok && ctx.Done() == s.done {
 		return s.cancelledBy
 	}
 	return nil

@@ -83,7 +83,7 @@ func TestTheQueueOfASessionDoesNotRefuseAvailableLocks(t *testing.T) {
 func TestAHolderDoesNotQueueBehindAWaitForItself(t *testing.T) {
 	ctx, client := onNode(t)
 	session := newSession(ctx, client)
-	must(client.Lock(ctx, "a", session, Shared()))
+	holding := must(client.Lock(ctx, "a", session, Shared())).Context()
 	for _, set := range []map[string]Mode{{"a": {}, "b": {}}, {"b": {}, "c": {}}} {
 		enqueue(t, client, func() error {
 			held, err := client.LockSet(ctx, set, session)
@@ -93,9 +93,9 @@ func TestAHolderDoesNotQueueBehindAWaitForItself(t *testing.T) {
 			return held.Release()
 		})
 	}
-	wantError(t, errorOf(client.Lock(ctx, "c", session)), nil)
-	wantError(t, errorOf(client.Lock(ctx, "a", session, Shared())), nil)
-	wantError(t, errorOf(client.Lock(ctx, "a", session)), ErrWouldDeadlock)
+	wantError(t, errorOf(client.Lock(holding, "c", session)), nil)
+	wantError(t, errorOf(client.Lock(holding, "a", session, Shared())), nil)
+	wantError(t, errorOf(client.Lock(holding, "a", session)), ErrWouldDeadlock)
 }
 
 func TestADeadlockBetweenClientsIsReportedFromBehindABystander(t *testing.T) {
@@ -109,43 +109,58 @@ func TestADeadlockBetweenClientsIsReportedFromBehindABystander(t *testing.T) {
 	})
 	awaitQueue(ctx, client, "a", 1)
 	bystander := enqueue(t, client, func() error { return client.WithLock(ctx, "b", noWork, ours) })
-	wantError(t, errorOf(client.Lock(ctx, "b", ours)), ErrWouldDeadlock)
+	wantError(t, errorOf(client.Lock(held.Context(), "b", ours)), ErrWouldDeadlock)
 	check(held.Release())
 	wantError(t, <-rival, nil)
 	wantError(t, <-bystander, nil)
 }
 
+func TestADeadlockWithoutTheContextOfItsLockWarns(t *testing.T) {
+	ctx, other := onNode(t)
+	var log lines
+	config := startNode()
+	config.Logger = slog.New(slog.NewTextHandler(&log, nil))
+	client := connect(t, config).InNamespace(other.namespace)
+	ours, theirs := newSession(ctx, client), newSession(ctx, other)
+	held := must(client.Lock(ctx, "a", ours))
+	rival := background(func() error {
+		return other.WithLock(ctx, "b", func(ctx context.Context, _ *Lock) error { return other.WithLock(ctx, "a", noWork, theirs) }, theirs)
+	})
+	awaitQueue(ctx, client, "a", 1)
+	result := background(func() error { return client.WithLock(ctx, "b", noWork, ours) })
+	eventually(t, func() bool { return strings.Contains(log.String(), "nested") })
+	wantText(t, strings.Count(log.String(), "deadlock_test.go:"), "2")
+	check(held.Release())
+	wantError(t, <-rival, nil)
+	wantError(t, <-result, nil)
+}
+
 func TestARefusedWaitMatchesTheErrorOfItsLimit(t *testing.T) {
 	ctx, client := onNode(t)
-	check(client.WithLock(ctx, "a", func(context.Context, *Lock) error {
+	check(client.WithLock(ctx, "a", func(withDeadline context.Context, lock *Lock) error {
 		matches := func(ctx context.Context, options ...LockOption) string {
 			_, err := client.Lock(ctx, "a", options...)
 			wantError(t, err, ErrWouldDeadlock)
 			return fmt.Sprint(errors.Is(err, ErrWaitTimeout), errors.Is(err, context.DeadlineExceeded))
 		}
-		wantText(t, matches(context.Background()), "false false")
-		wantText(t, matches(ctx, Wait(time.Second)), "true false")
-		wantText(t, matches(ctx), "true true")
+		wantText(t, matches(lock.Context()), "false false")
+		wantText(t, matches(withDeadline, Wait(time.Second)), "true false")
+		wantText(t, matches(withDeadline), "true true")
 		return nil
 	}))
 }
 
 func TestAWaitThatTheReleaseCancelsIsRefusedInAnyGoroutine(t *testing.T) {
-	ctx, client := onNode(t)
+	_, client := onNode(t)
 	outer, _ := startWork(t, client)
 	err := client.WithLock(outer, "b", func(inner context.Context, _ *Lock) error {
-		inner, stop := context.WithTimeout(context.WithValue(inner, t, ctx), time.Minute)
-		defer stop()
-		inner, cancel := context.WithCancel(inner)
-		defer cancel()
 		return <-background(func() error { return errorOf(client.Lock(inner, "a")) })
 	})
 	wantError(t, err, ErrWouldDeadlock)
 }
 
-func TestPublicInterfacesDecideThePlainNestedWait(t *testing.T) {
+func TestAWaitWithTheContextOfItsLockIsRefused(t *testing.T) {
 	ctx, client := onNode(t)
-	client.avoidsInternals = true
 	for _, options := range [][]LockOption{nil, {newSession(ctx, client)}} {
 		err := client.WithLock(ctx, "a", func(outer context.Context, lock *Lock) error {
 			wantError(t, errorOf(client.Lock(outer, "a", options...)), ErrWouldDeadlock)
@@ -198,6 +213,20 @@ func TestAWaitThatOnlyInheritsValuesWarnsAndSucceeds(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestAWaitWithADerivedContextWarnsAndEndsWithIt(t *testing.T) {
+	ctx, admin := onNode(t)
+	var log lines
+	config := startNode()
+	config.Logger = slog.New(slog.NewTextHandler(&log, nil))
+	client := connect(t, config).InNamespace(admin.namespace)
+	lock := must(client.Lock(ctx, "a"))
+	derived, cancel := context.WithCancel(lock.Context())
+	result := background(func() error { return errorOf(client.Lock(derived, "a")) })
+	eventually(t, func() bool { return strings.Contains(log.String(), "nested") || len(result) > 0 })
+	cancel()
+	wantError(t, <-result, context.Canceled)
 }
 
 func TestANestedReaderOutwaitsAWriter(t *testing.T) {

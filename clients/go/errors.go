@@ -78,7 +78,6 @@ type Error struct {
 	cause     error
 	problem   string // the whole document
 	reason    string // why a claim or session has ended
-	pointer   string // the invalid field of the request
 	clusterID string
 
 	isIndefinite    bool // whether the call has ended without a definite response
@@ -114,7 +113,6 @@ type problem struct {
 	RetryAfterMS int64  `json:"retry_after_ms"`
 	Replayable   *bool  `json:"replayable"`
 	Reason       string `json:"reason"`
-	Pointer      string `json:"pointer"`
 	Resume       string `json:"resume"`
 }
 

@@ -42,7 +42,7 @@ func (r report) isInEffect() bool { return r.Received != 0 && r.Applied == r.Rec
 type assignment struct {
 	Revision    uint64
 	Release     *layers
-	Provisional *bool // a node of 0.2.0 omits it, and send fills it in
+	Provisional bool
 }
 
 // follower receives config and sends reports. Both run in the background, so a busy consumer is still listed.
@@ -130,40 +130,13 @@ func (f *follower) send(ctx context.Context, r report, wait time.Duration) (assi
 	if err != nil {
 		return assigned, err
 	}
-	if assigned.Provisional == nil {
-		isProvisional := !f.isCurrent(ctx, r.Prefixes[len(r.Prefixes)-1], assigned.Revision)
-		assigned.Provisional = &isProvisional
-	}
 	f.saveIfGood(func() {
 		f.confirmed = assigned.Revision
-		if *assigned.Provisional {
+		if assigned.Provisional {
 			f.confirmed = 0
 		}
 	})
 	return assigned, nil
-}
-
-// isCurrent reads from the status what a node of 0.2.0 leaves out of its response. In doubt, a release is not current.
-func (f *follower) isCurrent(ctx context.Context, prefix string, revision uint64) bool {
-	f.saving.Lock()
-	isKnown := revision == 0 || revision == f.confirmed
-	f.saving.Unlock()
-	if isKnown || f.options.Health == nil && f.options.CacheFile == "" {
-		return true
-	}
-	type release struct {
-		Name     string
-		Revision uint64
-	}
-	var status struct {
-		Current  string
-		Releases []release
-	}
-	call := read(f.path("rollout"), nil)
-	call.query.Set("prefix", prefix)
-	call.timeout = time.Second
-	reply, err := f.call(ctx, call)
-	return err == nil && reply.decode(&status) == nil && slices.Contains(status.Releases, release{status.Current, revision})
 }
 
 // saveIfGood makes the applied config the last good copy; a release only when its rollout has ended.
@@ -233,7 +206,7 @@ func (f *follower) followReleases(ctx context.Context, prefixes []string) error 
 	for wait := time.Duration(0); ctx.Err() == nil; wait = f.period() {
 		r, current := f.latest(ctx)
 		assigned, err := f.send(current, f.check(ctx, r), wait)
-		if err == nil && !*assigned.Provisional {
+		if err == nil && !assigned.Provisional {
 			f.probation.Store(nil)
 		} else if err == nil && (f.probation.Load() == nil || assigned.Release != nil) {
 			f.probation.Store(&probation{})
@@ -249,7 +222,7 @@ func (f *follower) followReleases(ctx context.Context, prefixes []string) error 
 		case assigned.Revision == 0:
 			f.update(false, func(r *report) { r.Received, r.Failed = 0, false })
 			return fmt.Errorf("%w: no release of %q has been rolled out", ErrNoConfig, prefixes[len(prefixes)-1])
-		case r.Failed && !*assigned.Provisional:
+		case r.Failed && !assigned.Provisional:
 			replace(f.failures, errNotWithdrawn)
 		}
 	}
@@ -298,7 +271,7 @@ func (f *follower) followKeys(ctx context.Context, prefixes []string) error {
 	})
 }
 
-// reportKeys ignores errors: the keys arrive whether or not the reports do, as on a cluster of an earlier version.
+// reportKeys ignores errors: the keys arrive whether or not the reports do.
 func (f *follower) reportKeys(ctx context.Context) {
 	for sleep(ctx, 50*time.Millisecond) {
 		r, current := f.latest(ctx)

@@ -1,12 +1,8 @@
 package holdfast
 
 import (
-	"bytes"
 	"context"
 	"errors"
-	"fmt"
-	"io"
-	"net/http"
 	"strings"
 	"testing"
 	"time"
@@ -43,42 +39,6 @@ func TestAMaximumHoldGivesWorkTimeToEnd(t *testing.T) {
 	wantError(t, err, ErrMaxHold)
 	if took := time.Since(startedAt); took < 5500*time.Millisecond {
 		t.Fatalf("the lock was granted again after %v", took)
-	}
-}
-
-func TestAMinimumHoldIsPartOfTheClaimIfTheClusterAllows(t *testing.T) {
-	granted := body(`{"ttl_ms":15000,"state":"held","fencing_token":7}`)
-	oldNode := reject(400, "invalid-field", "no", false)
-	for name, c := range map[string]struct {
-		claim, hold http.HandlerFunc
-		sent        string
-		err         error
-	}{
-		"level 5":  {granted, nil, "PUT true", nil},
-		"old node": {oldNode, granted, "PUT true, PUT false, POST true", nil},
-		"mixed":    {reject(409, "not-caught-up", "no", true), granted, "PUT true, PUT false, POST true", nil},
-		"no hold":  {oldNode, reject(403, "forbidden", "no", false), "PUT true, PUT false, POST true, DELETE false", ErrForbidden},
-	} {
-		t.Run(name, func(t *testing.T) {
-			var sent lines
-			client := mockClient(t, func(w http.ResponseWriter, r *http.Request) {
-				hasHold := bytes.Contains(must(io.ReadAll(r.Body)), []byte(`"min_hold_ms":60000`))
-				if strings.Contains(r.URL.Path, "/claims/") {
-					fmt.Fprint(&sent, r.Method, " ", hasHold)
-				}
-				if r.Method == http.MethodPost && c.hold != nil {
-					c.hold(w, r)
-				} else if hasHold {
-					c.claim(w, r)
-				} else {
-					granted(w, r)
-				}
-			})
-			client.now = stoppedClock
-			session := must(client.NewSession(testContext(t), SessionOptions{}))
-			wantError(t, errorOf(client.Lock(testContext(t), "a", InSession(session), MinHold(time.Minute))), c.err)
-			wantText(t, &sent, c.sent)
-		})
 	}
 }
 

@@ -4,9 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"io"
 	"net/http"
-	"path"
 	"path/filepath"
 	"strconv"
 	"strings"
@@ -37,22 +35,6 @@ func TestLiveMergesLayers(t *testing.T) {
 
 func TestARejectedReleaseIsWithdrawnAndTheCopyStaysGood(t *testing.T) {
 	ctx, client := onNode(t)
-	rejectReleases(ctx, t, client, client)
-}
-
-func TestHealthIsCheckedIfTheNodeDoesNotSayWhatIsProvisional(t *testing.T) {
-	ctx, client := onNode(t)
-	oldNode := serve(t, func(w http.ResponseWriter, r *http.Request) {
-		sent, _ := io.ReadAll(r.Body)
-		call := request{method: r.Method, path: client.path(path.Base(r.URL.Path)), query: r.URL.Query(), header: jsonHeader(), body: sent}
-		if reply, err := client.call(r.Context(), call); err == nil {
-			body(strings.ReplaceAll(string(reply.body), `"provisional"`, `"unknown"`))(w, r)
-		}
-	})
-	rejectReleases(ctx, t, client, connect(t, Config{Endpoints: []string{oldNode}, Namespace: client.namespace}))
-}
-
-func rejectReleases(ctx context.Context, t *testing.T, client, consumer *Client) {
 	release := func(port string) string {
 		must(client.Put(ctx, "app/port", []byte(port)))
 		must(client.call(ctx, write(http.MethodPost, client.path("releases"), []byte(`{"prefixes":["app/"]}`), nil)))
@@ -75,7 +57,7 @@ func rejectReleases(ctx context.Context, t *testing.T, client, consumer *Client)
 	wantError(t, errorOf(client.Live(ctx, prefixes, options)), ErrNoConfig)
 	release("80")
 	job := must(client.Live(ctx, prefixes, LiveOptions{Released: true, Once: true}))
-	config := must(consumer.Live(ctx, prefixes, options))
+	config := must(client.Live(ctx, prefixes, options))
 	running.Store(config)
 	wantText(t, strings.Contains(release("eighty"), `"withdrawn":"v2"`), "true")
 	wantText(t, config.Current().Text("port"), "80")

@@ -59,6 +59,9 @@ func TTL(ttl time.Duration) LockOption { return lockOption(func(o *lockOptions) 
 
 // InSession holds the lock in an existing session. The server detects deadlocks between sessions, so use
 // one session for locks that are held together. Goroutines that share it get a lock in the order of their calls.
+//
+// Acquire a further lock with the context of the one that is held: that of its work, or [Lock.Context]. Only this
+// shows that both belong to the same work. Otherwise a deadlock is not reported, and the call keeps waiting.
 func InSession(s *Session) LockOption { return lockOption(func(o *lockOptions) { o.session = s }) }
 
 // Wait limits the time in the queue. The call then fails with [ErrWaitTimeout], or with [ErrLockHeld] if the
@@ -247,8 +250,7 @@ func (l *Lock) Token() uint64 { return l.entries[0].Token }
 func (l *Lock) Guard() Guard { return Guard{Name: l.entries[0].Lock, Token: l.Token()} }
 
 // Downgrade turns an exclusive lock into a shared one without a gap, and keeps its token and context. Finish all
-// writes first: other readers may be admitted even if the call fails. It is safe to repeat, and needs cluster
-// level 5.
+// writes first: other readers may be admitted even if the call fails. It is safe to repeat.
 func (l *Lock) Downgrade(ctx context.Context) error {
 	if l.ctx.Err() != nil {
 		return &Error{Applied: AppliedNo, cause: context.Cause(l.ctx)}

@@ -107,7 +107,7 @@ func TestObserveFollowsAnElection(t *testing.T) {
 
 func TestNestingFailsAtOnce(t *testing.T) {
 	ctx, client := onNode(t)
-	wantError(t, client.WithLock(ctx, "a", func(context.Context, *Lock) error { return errorOf(client.Lock(ctx, "a")) }), ErrWouldDeadlock)
+	wantError(t, client.WithLock(ctx, "a", func(ctx context.Context, _ *Lock) error { return errorOf(client.Lock(ctx, "a")) }), ErrWouldDeadlock)
 	wantError(t, errorOf(client.Lock(must(client.Lock(ctx, "a")).Context(), "a")), ErrWouldDeadlock)
 }
 
@@ -115,7 +115,7 @@ func TestTheGoroutinesOfASessionQueue(t *testing.T) {
 	ctx, client := onNode(t)
 	shared, results := InSession(must(client.NewSession(ctx, SessionOptions{}))), make(chan error)
 	first := must(client.Lock(ctx, "a", shared))
-	wantError(t, errorOf(client.Lock(ctx, "a", shared)), ErrWouldDeadlock)
+	wantError(t, errorOf(client.Lock(first.Context(), "a", shared)), ErrWouldDeadlock)
 	for _, wait := range []time.Duration{time.Minute, time.Minute, 100 * time.Millisecond} {
 		go func() {
 			results <- client.WithLock(ctx, "a", func(context.Context, *Lock) error { return nil }, shared, Wait(wait))

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"maps"
 	"net/http"
-	"strings"
 	"time"
 )
 
@@ -28,17 +27,6 @@ func (a acquisition) put(ctx context.Context, c *claim) (*response, error) {
 	c.mayExist = c.mayExist || !failed || e.Applied != AppliedNo
 	if err == nil {
 		c.session.markCreated(reply)
-	}
-	// Releases up to 0.3.0 lack the field.
-	if failed && strings.HasPrefix(e.pointer, "/new_session") && !c.session.isCreated() {
-		if err := c.session.create(ctx); err != nil {
-			return nil, err
-		}
-		return a.put(ctx, c)
-	}
-	if failed && e.Code == "invalid-field" && e.pointer == "/holding" {
-		c.session.sendsHolding.Store(false)
-		return a.put(ctx, c)
 	}
 	if failed && e.Code == "claim-ended" && e.reason == "timed-out" {
 		return nil, waitTimeout() // the response that said so was lost
@@ -68,7 +56,7 @@ func (a acquisition) request(c *claim) request {
 			r.waitEnd = now.Add(min(longest, firstWaitMax))
 		}
 		fields["keep_waiting"] = !isLast
-		if c.session.sendsHolding.Load() {
+		if c.session.independent {
 			if ids := a.wants.holding(c.want); ids != nil {
 				fields["holding"] = ids
 			}

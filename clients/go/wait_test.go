@@ -205,30 +205,20 @@ func TestAGrantThatIsRevokedUnseenDoesNotEndAWait(t *testing.T) {
 	}
 }
 
-func TestAClaimCreatesItsSessionUnlessTheNodeLacksTheField(t *testing.T) {
-	for knowsField, want := range map[bool]string{
-		true:  "PUT claim+session, DELETE session",
-		false: "PUT claim+session, PUT session, PUT claim, DELETE session",
-	} {
-		var seen lines
-		client := mockClient(t, func(w http.ResponseWriter, r *http.Request) {
-			kind := "session"
-			if strings.Contains(r.URL.Path, "/claims/") {
-				kind = "claim"
-			}
-			if strings.Contains(string(must(io.ReadAll(r.Body))), "new_session") {
-				kind += "+session"
-			}
-			fmt.Fprintf(&seen, "%s %s", r.Method, kind)
-			if kind == "claim+session" && !knowsField {
-				w.WriteHeader(http.StatusUnprocessableEntity)
-				fmt.Fprint(w, `{"status":422,"code":"invalid-field","applied":"no","pointer":"/new_session"}`)
-				return
-			}
-			fmt.Fprint(w, `{"ttl_ms":3600000,"state":"held","fencing_token":7}`)
-		})
-		client.now = stoppedClock
-		check(must(client.Lock(testContext(t), "a")).Release())
-		wantText(t, seen.String(), want)
-	}
+func TestAClaimCreatesItsSession(t *testing.T) {
+	var seen lines
+	client := mockClient(t, func(w http.ResponseWriter, r *http.Request) {
+		kind := "session"
+		if strings.Contains(r.URL.Path, "/claims/") {
+			kind = "claim"
+		}
+		if strings.Contains(string(must(io.ReadAll(r.Body))), "new_session") {
+			kind += "+session"
+		}
+		fmt.Fprintf(&seen, "%s %s", r.Method, kind)
+		fmt.Fprint(w, `{"ttl_ms":3600000,"state":"held","fencing_token":7}`)
+	})
+	client.now = stoppedClock
+	check(must(client.Lock(testContext(t), "a")).Release())
+	wantText(t, seen.String(), "PUT claim+session, DELETE session")
 }

@@ -83,15 +83,15 @@ def test_the_lock_delay_follows_a_handle_that_was_not_released(client, http, nam
         client.lock(name, wait=0).acquire()
 
 
-@pytest.mark.parametrize("rejection", [problem(400, "invalid-field"), problem(409, "not-caught-up", retryable=True)])
-def test_a_cluster_that_would_skip_the_delay_keeps_the_session(fake, forward, connect, name, rejection):
-    proxy = fake(lambda request: rejection if "lost" in request.path else forward(request))
+def test_a_rejected_close_never_skips_the_lock_delay(fake, forward, connect, name):
+    proxy = fake(lambda request: problem(403, "forbidden") if "lost" in request.path else forward(request))
     client = connect(proxy.url)
-    with client.session(lock_delay=30) as session:
-        client.lock(name, session=session).acquire()
-    session.release()
+    session = client.session(lock_delay=30).acquire()
+    client.lock(name, session=session).acquire()
+    with pytest.raises(holdfast.ProblemError, match="forbidden"):
+        session.release()
     client.close()
-    assert deletes(proxy) == [f"/v1/sessions/{session.id}?lost=true"]
+    assert set(deletes(proxy)) == {f"/v1/sessions/{session.id}?lost=true"}
 
 
 def test_a_close_can_keep_the_sessions(client, http, name):

@@ -7,7 +7,7 @@ import threading
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from fake import problem, script
+from fake import script
 from nodes import TIMEOUT, eventually
 from test_locks import view
 
@@ -83,25 +83,10 @@ GRANTED = 201, {"state": "held", "fencing_token": 7, "session": "s"}
 DONE = 204, b""
 
 
-@pytest.mark.parametrize(
-    ("rejections", "expected"),
-    [
-        ([], [("PUT", 60_000)]),
-        ([problem(400, "invalid-field")], [("PUT", 60_000), ("PUT", None), ("POST", 60_000)]),
-        ([problem(409, "not-caught-up", retryable=True)], [("PUT", 60_000), ("PUT", None), ("POST", 60_000)]),
-    ],
-)
-def test_a_minimum_hold_is_part_of_the_claim_where_possible(fake, connect, rejections, expected):
-    server = fake(script(*rejections, GRANTED, DONE))
+def test_a_minimum_hold_is_part_of_the_claim(fake, connect):
+    server = fake(script(GRANTED, DONE))
     connect(server.url).lock("a", min_hold=60).acquire()
-    assert [(it.method, json.loads(it.body).get("min_hold_ms")) for it in server.requests] == expected
-
-
-def test_a_lock_whose_minimum_hold_fails_is_released(fake, connect):
-    server = fake(script(problem(400, "invalid-field"), GRANTED, problem(404, "route-not-found"), DONE))
-    with pytest.raises(holdfast.ProblemError, match="route-not-found"):
-        connect(server.url).lock("a", min_hold=60).acquire()
-    assert server.requests[-1].method == "DELETE"
+    assert [(it.method, json.loads(it.body).get("min_hold_ms")) for it in server.requests] == [("PUT", 60_000)]
 
 
 def test_a_minimum_hold_can_last_30_days(client, http, name):

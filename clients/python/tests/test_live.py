@@ -63,17 +63,6 @@ def roll_out(client, http, prefix, value):
     http.post("/namespaces/default/rollout", json={"prefix": prefix, "pause_ms": 600_000}).raise_for_status()
 
 
-@pytest.fixture(params=["0.3.0", "0.2.0"])
-def consumer(request, client, connect, fake, forward):
-    """A client whose node says which release is provisional, or does not."""
-
-    def respond(sent):
-        code, body, headers = forward(sent)
-        return code, body.replace(b'"provisional"', b'"unknown"'), headers
-
-    return client if request.param == "0.3.0" else connect(fake(respond).url)
-
-
 def test_a_job_that_reads_once_withdraws_no_release(client, http):
     roll_out(client, http, "job/", "old")
     with client.config("job/", released=True, name="server"), client.config("job/", released=True, once=True) as first:
@@ -88,16 +77,16 @@ def test_a_job_that_reads_once_withdraws_no_release(client, http):
         assert "rollout" in status(http, "job/")
 
 
-def test_a_release_that_makes_the_program_unhealthy_is_withdrawn_and_never_saved(consumer, http, tmp_path, name):
+def test_a_release_that_makes_the_program_unhealthy_is_withdrawn_and_never_saved(client, http, tmp_path, name):
     def health():
         copies.append((tmp_path / "copy").read_text())
         return config["mode"] == "good"
 
     copies = []
     prefix = f"{name}/"
-    roll_out(consumer, http, prefix, "good")
-    with consumer.config(prefix, released=True, cache=tmp_path / "copy", health=health, health_failures=2) as config:
-        roll_out(consumer, http, prefix, "fatal")
+    roll_out(client, http, prefix, "good")
+    with client.config(prefix, released=True, cache=tmp_path / "copy", health=health, health_failures=2) as config:
+        roll_out(client, http, prefix, "fatal")
         eventually(lambda: "unhealthy (2x)" in status(http, prefix).get("withdrawn_because", ""))
         eventually(lambda: config["mode"] == "good")
     assert copies == [copies[0]] * 3

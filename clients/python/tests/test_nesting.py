@@ -2,7 +2,6 @@
 
 import asyncio
 import contextvars
-import sys
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, asynccontextmanager, contextmanager
 
@@ -90,36 +89,30 @@ def test_a_block_with_a_maximum_hold_is_waited_for(client, name):
         client.lock(name, wait=0.01).acquire()
 
 
-async def by_gather(child):
-    await asyncio.gather(child)
-
-
-async def by_wait_for(child):
-    await asyncio.wait_for(by_gather(child), TIMEOUT)
-
-
-async def later(child):
-    task = asyncio.create_task(child)
-    await asyncio.wait([task], timeout=0.01)
-    await task
-
-
-async def by_group(child):
-    try:
-        async with asyncio.TaskGroup() as group:
-            group.create_task(child)
-    except Exception as errors:
-        raise errors.exceptions[0] from None
-
-
-@pytest.mark.parametrize("join", [by_gather, by_wait_for, later, *([by_group] if sys.version_info >= (3, 11) else [])])
-def test_a_task_that_the_block_awaits_is_refused(node, name, join):
+def test_a_task_that_the_block_awaits_gets_a_warning_and_waits_until_its_limit(node, caplog, name):
     async def run():
         async with holdfast.AsyncClient(node) as client, async_wrapped(client.lock(name)):
-            await join(client.locked(name, wait=3)(asyncio.sleep)(0))
+            await asyncio.gather(client.locked(name, wait=1)(asyncio.sleep)(0))
 
-    with pytest.raises(holdfast.WaitTimeoutError, match="would-deadlock"):
+    with pytest.raises(holdfast.WaitTimeoutError, match="wait-timeout"):
         asyncio.run(run())
+    assert len(warnings(caplog)) == 1
+
+
+def test_a_deadlock_through_a_task_that_the_block_awaits_gets_a_warning(node, http, caplog, name):
+    async def run():
+        async with holdfast.AsyncClient(node) as client, client.session() as ours, client.session() as theirs:
+            rival = await client.lock(f"{name}/inner", session=theirs).acquire()
+            async with client.lock(name, session=ours):
+                waiting = asyncio.create_task(client.lock(name, session=theirs).acquire())
+                await asyncio.to_thread(eventually, lambda: view(http, name)["queue"])
+                inner = asyncio.create_task(client.lock(f"{name}/inner", session=ours).acquire())
+                await asyncio.to_thread(eventually, lambda: any("/inner" in it for it in warnings(caplog)))
+            await waiting
+            await rival.release()
+            assert (await inner).held
+
+    asyncio.run(run())
 
 
 @pytest.mark.parametrize("in_session", [False, True])

@@ -92,12 +92,11 @@ def test_a_call_fails_over_and_the_next_one_starts_at_the_good_endpoint(fake, co
     assert (len(leaderless.requests), len(good.requests)) == (1, 2)
 
 
-@pytest.mark.parametrize("options", [{}, {"endpoints_only": False}])
-def test_an_address_from_a_response_is_never_used(fake, connect, options):
+def test_an_address_from_a_response_is_never_used(fake, connect):
     headers = {"ETag": '"7"', "Cluster-Id": "c", "Served-By": "1"}
     leader = fake(script((200, b"", headers)))
     endpoint = fake(script((200, b"", headers | {"Leader-Address": leader.url.removeprefix("http://")})))
-    client = connect(endpoint.url, **options)
+    client = connect(endpoint.url)
     for _ in range(120):
         client.put("k", "v")
     assert not leader.requests

@@ -49,8 +49,6 @@ pub const PROBLEM_JSON: &str = "application/problem+json";
 /// Response header: the ids of the clusters that the responding cluster has replaced, newest first.
 pub const CLUSTER_REPLACES: &str = "Cluster-Replaces";
 /// Request header: the ids of the clusters that the client knows to be replaced. Their nodes do not execute the request.
-///
-/// Older nodes must ignore this header and [`GUARD_CLUSTER`], and they reject an unknown one that starts with `Holdfast-`.
 pub const REPLACED: &str = "Replaced-Clusters";
 /// Request header: the id of the cluster that granted the fencing token in [`GUARD`].
 pub const GUARD_CLUSTER: &str = "Guard-Cluster";

@@ -28,7 +28,7 @@ open_enum! {
         Resume = "resume",
         /// End the quiet period. A holder from before the restore may still be working.
         EndQuietPeriod = "end-quiet-period",
-        /// Set the limit of TTLs to `max_ttl_ms`, or remove it without that field. Needs cluster level 6.
+        /// Set the limit of TTLs to `max_ttl_ms`, or remove it without that field.
         LimitTtl = "limit-ttl",
     }
 }

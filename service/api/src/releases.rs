@@ -110,14 +110,14 @@ pub struct RolloutRequest {
     /// 5 s without.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pause_ms: Option<u64>,
-    /// For `start`: time after which a step that has not passed withdraws the release. It must exceed the pause, and needs cluster
-    /// level 5. The default is three pauses and ten minutes.
+    /// For `start`: time after which a step that has not passed withdraws the release. It must exceed the pause.
+    /// The default is three pauses and ten minutes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub deadline_ms: Option<u64>,
-    /// For `start`: share of a step's consumers that may fail or be missing, rounded down. It needs cluster level 6. The default is 10.
+    /// For `start`: share of a step's consumers that may fail or be missing, rounded down. The default is 10.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tolerance_percent: Option<u64>,
-    /// For `start`: each step that has passed waits for the action `continue` while it stays healthy. It needs cluster level 6.
+    /// For `start`: each step that has passed waits for the action `continue` while it stays healthy.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub manual: bool,
 }
@@ -193,7 +193,7 @@ pub struct ReleaseStatus {
     pub consumers: Vec<Consumer>,
     /// False while consumers may be missing, as in a list or shortly after a change of leader.
     pub complete: bool,
-    /// The last rollouts and rollbacks, the newest event first. It is kept from cluster level 5 on, and absent in a list.
+    /// The last rollouts and rollbacks, the newest event first. It is absent in a list.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub history: Vec<RolloutEvent>,
 }
@@ -296,9 +296,8 @@ pub struct Assignment {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub release: Option<Release>,
     /// Whether the release is still being rolled out. Until that ends, each report is evidence of health, and the release is no
-    /// last good copy. A node of 0.2.0 omits it; then every release but the current one of the status is provisional.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub provisional: Option<bool>,
+    /// last good copy.
+    pub provisional: bool,
 }
 
 impl std::str::FromStr for RolloutStep {

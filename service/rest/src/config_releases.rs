@@ -296,6 +296,6 @@ pub(crate) async fn report(
     let mut assignment = Assignment::default();
     assignment.revision = value.revision;
     assignment.release = value.contents.map(with_items);
-    assignment.provisional = Some(value.is_provisional);
+    assignment.provisional = value.is_provisional;
     respond::page(&context, assignment, revision).await
 }

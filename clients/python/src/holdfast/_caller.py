@@ -1,7 +1,7 @@
 """Who has asked for a lock, and whether one caller must wait for another.
 
 A thread's id does not show that: a pool lends the thread to other work while a generator is suspended in its block.
-Nor does a context, which also passes to tasks that are not awaited. The stack, and what a task awaits, do.
+Nor does a context, which also passes to tasks that are not awaited. The stack does.
 """
 
 import ast
@@ -16,7 +16,6 @@ from functools import lru_cache
 from types import FrameType
 from typing import Any
 
-from ._awaiting import awaits, suspended_frames
 from ._statement import Statement
 
 _EARLIER: ContextVar[tuple["Caller", ...]] = ContextVar("holdfast_callers", default=())
@@ -77,11 +76,6 @@ class Caller:
         """Returns whether one call of a function has the `with` statements of both."""
         return not set(self._blocks).isdisjoint(holder._blocks)
 
-    def is_nested_in(self, holder: "Caller") -> bool:
-        """Returns whether the holder's block certainly waits for this call."""
-        is_suspended_in_block = not set(holder._blocks).isdisjoint(suspended_frames(holder._runner))
-        return self.runs_in(holder) or (is_suspended_in_block and awaits(holder._runner, self._runner))
-
     def looks_nested_in(self, holder: "Caller") -> bool:
         return holder._runner is self._runner or holder in self._earlier
 
@@ -90,14 +84,13 @@ class Caller:
         # The jobs of a pooled thread differ in their context or in their work item.
         if holder not in self._earlier:
             return False
-        return (holder._runner is self._runner and holder._work_item is self._work_item) or self.is_nested_in(holder)
+        return (holder._runner is self._runner and holder._work_item is self._work_item) or self.runs_in(holder)
 
     def may_have_handle(self, holder: "Caller") -> bool:
         if holder.is_block:
             return False
         was_passed_on = isinstance(holder._runner, asyncio.Task) and holder._runner.done()
-        is_awaited = holder in self._earlier and awaits(holder._runner, self._runner)
-        return holder._runner is self._runner or was_passed_on or is_awaited
+        return holder._runner is self._runner or was_passed_on
 
 
 def _module(frame: FrameType) -> str:

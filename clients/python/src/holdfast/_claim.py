@@ -20,7 +20,7 @@ from ._errors import (
     has_code,
     is_outage,
 )
-from ._holder import BLOCK_GRACE, TTL_DEFAULT, UNSUPPORTED, Holder, SessionHolder
+from ._holder import BLOCK_GRACE, TTL_DEFAULT, Holder, SessionHolder
 from ._keepalive import is_fresh, renew, start_lease
 from ._lease import Lease
 from ._line import Place
@@ -63,7 +63,7 @@ class ClaimHolder(Holder):
             raise InvalidRequestError("a session has its own ttl, and must belong to the same client")
         if min_hold and (name is None or kind != "lock"):
             raise InvalidRequestError("min_hold is only for a single lock")
-        self._min_hold_ms = millis(min_hold)
+        min_hold_ms = millis(min_hold)
         self._max_hold = None if max_hold is None else millis(max_hold) / 1000
         wait = 0 if wait is None and min_hold else wait
         label = client_name() if label is None and name is not None and not session else label
@@ -72,8 +72,8 @@ class ClaimHolder(Holder):
         self._kind = kind
         self._name = name
         self._fields = fields | {"label": label}
-        if self._min_hold_ms:
-            self._fields["min_hold_ms"] = self._min_hold_ms
+        if min_hold_ms:
+            self._fields["min_hold_ms"] = min_hold_ms
         self._ttl = millis(TTL_DEFAULT if ttl is None else ttl) / 1000
         self._wait = math.inf if wait is None or wait == math.inf else millis(wait) / 1000
         # The server creates a session for a single claim, but not for a set.
@@ -126,7 +126,7 @@ class ClaimHolder(Holder):
         want = Want(self._locks, caller, ends_by_itself=self._max_hold is not None, is_done=self.is_done)
         if not self._wait:
             want.settled.set()
-        outer = [it for it in pool.held if it.overlaps(want) and caller.looks_nested_in(it.caller)]
+        outer = [it for it in pool.held if caller.looks_nested_in(it.caller)] if self._wait else []
         self._refuse_if_nested(want, outer)
         if self.session:
             self.session.check_process()
@@ -139,24 +139,26 @@ class ClaimHolder(Holder):
         self.hold.on_end(obtaining.cancel)
         self.hold.on_end(want.end)
         self.hold.on_end(lambda: pool.held.discard(want))
-        suspects = outer if self._wait else []
-        while not (await asyncio.wait([obtaining], timeout=OVERDUE if outer else None))[0]:
-            self._refuse_if_nested(want, outer)  # A holder may have begun to await this task.
-            if place := next((it.caller.place for it in suspects if it.is_held), None):
-                message = "the wait for %s at %s may be inside its own hold, which began at %s; locks are not reentrant"
-                log.warning(message, self.description, caller.place, place)
-                suspects = []
+        if not (await asyncio.wait([obtaining], timeout=OVERDUE if outer else None))[0]:
+            self._warn_if_nested(want, outer)
+            await asyncio.wait([obtaining])
         if obtaining.cancelled():
             self.hold.end("closed")
         else:
             obtaining.result()
 
     def _refuse_if_nested(self, want: Want, outer: list[Want]) -> None:
-        if self._wait and (holder := want.enclosing(outer)):
+        if holder := want.enclosing(outer):
             detail = f"{want.caller.place} waits for {self.description} inside its own block at {holder.caller.place}"
             # A limited wait could only time out, which its caller may expect unless it has the outer block too.
             is_mistake = self._wait == math.inf or want.caller.shares_function(holder.caller)
             raise (ProblemError if is_mistake else WaitTimeoutError)(_DEADLOCK | {"detail": detail})
+
+    def _warn_if_nested(self, want: Want, outer: list[Want]) -> None:
+        awaited = {*want.locks, *want.stuck}
+        if holder := next((it for it in outer if it.is_held and not awaited.isdisjoint(it.locks)), None):
+            message = "the wait for %s at %s may be inside the hold at %s, which blocks it; locks are not reentrant"
+            log.warning(message, self.description, want.caller.place, holder.caller.place)
 
     async def _obtain(self, want: Want) -> None:
         pool = self.transport.pool
@@ -172,9 +174,6 @@ class ClaimHolder(Holder):
         if self._max_hold is not None:
             self.hold.ends_at = self.hold.known_at + self._max_hold
         self.hold.attach(lease)
-        if self._min_hold_ms and "min_hold_ms" not in self._fields:
-            body = {"min_hold_ms": self._min_hold_ms}
-            await self.transport.send(Call("POST", f"{self._path}/hold", "id", body=body, hedge=OVERDUE))
         if self._max_hold is not None:
             self.transport.pool.spawn(self._end_at_max_hold())
 
@@ -281,11 +280,6 @@ class ClaimHolder(Holder):
         """Returns when the same claim may be sent again, or else raises the error."""
         if error.problem.get("reason") == "timed-out":
             raise from_problem(_TIMED_OUT) from error
-        if self.session and error.code == "invalid-field" and error.problem.get("pointer") == "/holding":
-            self.session.sends_holding = False
-            return
-        if error.code in UNSUPPORTED and self._fields.pop("min_hold_ms", None):
-            return
         if not (error.code == "would-deadlock" and self.session):
             raise error
         want.stuck = {name for wait in error.problem.get("stuck", []) for name in wait["waits_for"].items()}

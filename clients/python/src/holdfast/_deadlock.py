@@ -46,7 +46,7 @@ class Want:
         """Returns a conflicting lock whose block cannot end before this wait does."""
         outer = [it for it in wants if it.is_held and not it.ends_by_itself and not it.is_done()]
         # The proof is costly, so it comes second.
-        return self._conflict(outer) and self._conflict([it for it in outer if self.caller.is_nested_in(it.caller)])
+        return self._conflict(outer) and self._conflict([it for it in outer if self.caller.runs_in(it.caller)])
 
     def _conflict(self, held: list["Want"]) -> "Want | None":
         for name, request in self.locks.items():

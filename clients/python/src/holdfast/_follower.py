@@ -20,7 +20,7 @@ from ._stream import Stream
 from ._transport import Transport, log
 from ._values import Item
 from ._watch import config_events
-from ._wire import Call, integer, query
+from ._wire import Call, integer
 
 _REPORT_PERIOD = 10
 _PAUSE = 1.0
@@ -136,22 +136,10 @@ class Follower:
         """Saves the assigned release if it is applied and no longer provisional. Returns whether it is provisional."""
         with decoding():
             revision = integer(assigned["revision"])
-            is_provisional = assigned.get("provisional")
-        if is_provisional is None:
-            is_provisional = not await self._is_current(revision)
+            is_provisional = assigned["provisional"]
         self._confirmed = 0 if is_provisional else revision
         await self._save_if_good()
         return bool(is_provisional)
-
-    async def _is_current(self, revision: int) -> bool:
-        """Reads from the status what a node of 0.2.0 leaves out of its response. In doubt, a release is not current."""
-        if revision in (0, self._confirmed) or not (self._options.get("health") or self._options.get("cache")):
-            return True
-        call = Call("GET", self._transport.path("rollout") + query(prefix=self._prefixes[-1]), deadline=_PAUSE)
-        with suppress(HoldfastError), decoding():
-            status = (await self._transport.send(call)).json()
-            return any(it["revision"] == revision and it["name"] == status.get("current") for it in status["releases"])
-        return False
 
     async def _save_if_good(self) -> None:
         """A release becomes the last good copy only when its rollout has ended."""
@@ -275,7 +263,7 @@ class Follower:
                         await asyncio.sleep(0)  # A backlog must not delay keepalives.
 
     async def _report_keys(self) -> None:
-        """The keys arrive whether or not the reports do, as on a cluster of an earlier version."""
+        """The keys arrive whether or not the reports do."""
         while True:
             await asyncio.sleep(0.05)
             self._updated.clear()

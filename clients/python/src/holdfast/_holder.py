@@ -13,7 +13,7 @@ from collections.abc import Iterable
 from . import _clock
 from ._caller import Caller
 from ._deadlock import Want
-from ._errors import ClosedError, HoldfastError, InvalidRequestError, LockLostError, ProblemError, decoding, has_code
+from ._errors import ClosedError, HoldfastError, InvalidRequestError, LockLostError, ProblemError, decoding
 from ._keepalive import is_fresh, start_lease
 from ._lease import Hold, Lease
 from ._pool import Pool
@@ -26,8 +26,6 @@ TTL_DEFAULT = 15.0
 BLOCK_GRACE = 5.0
 """The time that a block gets to end, once the client has given up its lock."""
 _HOLDING_MAX = 64
-UNSUPPORTED = ("invalid-field", "not-caught-up")
-"""The codes with which a cluster below level 5 rejects a newer field."""
 _CLEAN_UP_TIMEOUT = 5.0
 _DELETES_MAX = 8
 
@@ -219,8 +217,7 @@ class SessionHolder(Holder):
         self.lock_delay = lock_delay
         self.claims: dict[Holder, Want] = {}
         """The claims that have not finished, in the order of their calls."""
-        self.sends_holding = independent
-        """Whether its users are independent, and no node has rejected the field `holding`."""
+        self._is_independent = independent
         self._path = path("sessions", self.id)
         self._body = {
             "ttl_ms": millis(ttl),
@@ -242,7 +239,7 @@ class SessionHolder(Holder):
 
         It also names the locks in the wait's way. The server then does not queue it, so that their holders can pass.
         """
-        if not self.sends_holding:
+        if not self._is_independent:
             return None
         kept = want.kept(list(self.claims.values()))
         ids = [claim.id for claim, it in self.claims.items() if it in kept or (it.is_held and it.overlaps(want))]
@@ -274,16 +271,9 @@ class SessionHolder(Holder):
         if not self._may_exist or any(it.is_block for it in in_use):
             return
         lost = "true" if in_use and self.lock_delay else None
-        call = Call("DELETE", self._path + query(lost=lost), "id", hedge=OVERDUE, deadline=deadline)
-        try:
-            await self.transport.send(call)
-        except ProblemError as error:
-            if not (lost and has_code(error, *UNSUPPORTED)):
-                raise
-            log.warning("the session is left to expire, because this cluster would skip its lock delay")
-        else:
-            for claim in self.claims:
-                claim._may_exist = False
+        await self.transport.send(Call("DELETE", self._path + query(lost=lost), "id", hedge=OVERDUE, deadline=deadline))
+        for claim in self.claims:
+            claim._may_exist = False
         self._may_exist = False
 
 

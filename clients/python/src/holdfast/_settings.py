@@ -37,8 +37,6 @@ class ClientOptions(TypedDict, total=False):
     server_name: str
     attempt_timeout: float
     deadline: float
-    endpoints_only: bool
-    """Deprecated, and without effect: all requests go to the endpoints."""
 
 
 class Route:

@@ -9,7 +9,6 @@ import type { Snapshot } from "../api/live.js";
 import { BACKGROUND, now } from "../clock.js";
 import { StoredItem } from "../config/item.js";
 import { ConfigError } from "../errors.js";
-import { bodyOf } from "../http/replies.js";
 import type { Schemas } from "../schemas.js";
 import { Notifier, pauseUntil } from "../signals.js";
 import { REPORT_PERIOD_MS } from "./consumer.js";
@@ -76,8 +75,7 @@ export class ReleaseFollower {
     if (snapshot === undefined) {
       return;
     }
-    const isKnownAsCurrent = snapshot === this.#delivery?.snapshot && !this.#delivery.isProvisional;
-    const isProvisional = assignment.provisional ?? !(isKnownAsCurrent || (await this.#isCurrent(snapshot)));
+    const isProvisional = assignment.provisional;
     if (snapshot !== this.#delivery?.snapshot) {
       this.#assign({ snapshot, isProvisional });
       // The error of a withdrawn release stays, so that the status can show it.
@@ -91,14 +89,6 @@ export class ReleaseFollower {
   #assign(delivery: Delivery | undefined): void {
     this.#delivery = delivery;
     this.#assigned.notify();
-  }
-
-  /** For a node of 0.2.0, which does not say whether a release is provisional. */
-  async #isCurrent({ release }: Snapshot): Promise<boolean> {
-    const { transport, stopped } = this.#state;
-    const request = { method: "GET", path: transport.path("rollout"), query: { prefix: this.#prefix } } as const;
-    const reply = await transport.send(request, { signals: [stopped], background: true });
-    return bodyOf(reply, "ReleaseStatus").current === release;
   }
 
   async #keepApplying(): Promise<void> {

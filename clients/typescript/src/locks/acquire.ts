@@ -135,10 +135,6 @@ async function inSharedSession(context: LockContext, plan: ClaimPlan, lease: Lea
         try {
           return await new ClaimRequest(context, { ...plan, sharing }, lease).run();
         } catch (error) {
-          if (hasCode(error, "invalid-field") && error.problem?.pointer === "/holding") {
-            queue.sendsHolding = false;
-            continue;
-          }
           if (!(error instanceof SessionEndedError) && queuesAgain(plan, error)) {
             if (!hasTimeLeft(plan)) {
               throw notGranted(plan);

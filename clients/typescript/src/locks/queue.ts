@@ -28,8 +28,7 @@ export class SessionQueue {
   readonly #holders = new WeakMap<Claim, Set<Waiter>>();
   readonly #sleeping = new Map<Waiter, AbortController>();
   #isSweepDue = false;
-  /** Whether the users are independent, and no node has rejected the field `holding`. */
-  sendsHolding = false;
+  isIndependent = false;
 
   join(waiter: Waiter): void {
     this.#waiters.add(waiter);
@@ -61,7 +60,7 @@ export class SessionQueue {
    * so that their holders can pass it.
    */
   holding(waiter: Waiter): string[] | undefined {
-    if (!this.sendsHolding) {
+    if (!this.isIndependent) {
       return undefined;
     }
     const named = new Set(this.#claims.sharing(waiter.target));

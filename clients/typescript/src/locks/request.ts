@@ -89,13 +89,9 @@ export class ClaimRequest {
   async #obtain(): Promise<Claim> {
     const { target, caller, ttlMs } = this.#plan;
     const firstSentAt = now();
-    const { view, needsHold } = await this.#putWithHold();
+    const view = await this.#putUntilGranted();
     const tokens = tokensOf(target, view);
     const terms = { id: this.#id, path: this.#path, target, tokens, cluster: this.#cluster, grantedAt: now() };
-    if (needsHold) {
-      const request = { method: "POST", path: `${this.#path}/hold`, json: () => this.#holdField() } as const;
-      await this.#transport.send(request, { signals: this.#signals, hedgeMs: HEDGE_MS });
-    }
     const renewedAt = now() - firstSentAt < ttlMs / 3 ? firstSentAt : await this.#confirm(view.session, terms);
     // Nothing below waits, so a close either cancels the call here or finds the claim.
     throwIfAborted(this.#signals);
@@ -111,32 +107,16 @@ export class ClaimRequest {
     return new Lease({ id, ttlMs: this.#plan.ttlMs, lockDelayMs: 0, path: this.#path, isSole: true }, renewedAt);
   }
 
-  #holdField(): Schemas["HoldRequest"] | undefined {
-    return this.#plan.minHoldMs ? { min_hold_ms: this.#plan.minHoldMs } : undefined;
-  }
-
-  async #putWithHold(): Promise<{ view: HeldView; needsHold: boolean }> {
-    const hold = this.#holdField();
-    try {
-      return { view: await this.#putUntilGranted(hold), needsHold: false };
-    } catch (error) {
-      if (hold === undefined || !hasCode(error, "invalid-field", "not-caught-up")) {
-        throw error;
-      }
-      return { view: await this.#putUntilGranted(undefined), needsHold: true };
-    }
-  }
-
-  async #putUntilGranted(hold: Schemas["HoldRequest"] | undefined): Promise<HeldView> {
+  async #putUntilGranted(): Promise<HeldView> {
     const { waitUntil } = this.#plan;
     if (waitUntil !== undefined) {
-      return await this.#wait(hold, waitUntil);
+      return await this.#wait(waitUntil);
     }
     // Without a wait, any other outcome is an error.
-    return viewOf(await this.#put(() => ({ ...hold }), { lane: "claims" })) as HeldView;
+    return viewOf(await this.#put(() => ({}), { lane: "claims" })) as HeldView;
   }
 
-  async #wait(hold: Schemas["HoldRequest"] | undefined, waitUntil: number): Promise<HeldView> {
+  async #wait(waitUntil: number): Promise<HeldView> {
     const signals = this.#signals;
     // A claim that is queued keeps its place through a cycle of other callers.
     const waitOut = async (error: unknown): Promise<undefined> => {
@@ -149,7 +129,7 @@ export class ClaimRequest {
     try {
       await pauseUntil(waitUntil, [...signals, place.turnToQueue]);
       for (;;) {
-        const call = (): Promise<Reply> => this.#putAndWait(hold, waitUntil, place.mayWait);
+        const call = (): Promise<Reply> => this.#putAndWait(waitUntil, place.mayWait);
         const reply = await outlastOutage(this.#context, this.#plan, signals, call).catch(waitOut);
         if (reply === undefined) {
           continue;
@@ -179,7 +159,7 @@ export class ClaimRequest {
   }
 
   /** One short call of a wait. Unless it may stay open, it only queues the claim and renews its session. */
-  #putAndWait(hold: Schemas["HoldRequest"] | undefined, waitUntil: number, staysOpen: boolean): Promise<Reply> {
+  #putAndWait(waitUntil: number, staysOpen: boolean): Promise<Reply> {
     const longestMs = staysOpen ? Math.min(CALL_WAIT_MS, this.#plan.ttlMs / 3) : 0;
     const isLast = waitUntil <= now() + longestMs;
     const waitMs = this.#mayExist ? longestMs : Math.min(longestMs, FIRST_WAIT_MS);
@@ -187,7 +167,6 @@ export class ClaimRequest {
     const holding = this.#plan.sharing?.holding();
     // The wait is never 0, because such a request neither renews the session nor ends the claim.
     const fields = (): object => ({
-      ...hold,
       holding,
       wait_ms: Math.max(Math.ceil(endsAt - now()), 1),
       keep_waiting: !isLast,
@@ -201,11 +180,12 @@ export class ClaimRequest {
 
   /** `further` returns the fields that are not the same in every attempt and call. */
   async #put(further: () => object, policy: Policy): Promise<Reply> {
-    const { target, ttlMs } = this.#plan;
+    const { target, ttlMs, minHoldMs } = this.#plan;
     const json = (): object => ({
       ...claimFields(target),
       ...(this.#lease ? { session: this.#lease.terms.id } : { ttl_ms: ttlMs }),
       label: this.#transport.settings.name,
+      ...(minHoldMs ? { min_hold_ms: minHoldMs } : {}),
       ...further(),
     });
     try {

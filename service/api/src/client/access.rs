@@ -72,8 +72,7 @@ impl Client {
     /// Creates or replaces a policy record.
     ///
     /// # Errors
-    /// `not-caught-up` until every member supports policy records, `invalid-field`, or the errors of
-    /// [`list_records`](Self::list_records).
+    /// `invalid-field`, or the errors of [`list_records`](Self::list_records).
     pub async fn put_record<R: Record + Sync>(&self, record: &R) -> Result<Answer<RecordWrite>, ClientError> {
         self.json(Call::keyed(Method::PUT, path::record(&R::KIND, record.name())).with_json(record)).await
     }

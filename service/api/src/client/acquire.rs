@@ -48,7 +48,6 @@ impl fmt::Debug for OnQueued {
 }
 
 /// An acquire request, which is the same for all calls of its wait.
-#[derive(Clone)]
 pub(super) struct AcquireCall {
     /// The path of the claim.
     pub(super) path: String,
@@ -72,6 +71,13 @@ impl AcquireCall {
 
     pub(super) fn of_set(path: String, request: &LockSetRequest) -> Self {
         Self::new(path, json!(request), request.wait_ms)
+    }
+
+    pub(super) fn with_min_hold(mut self, min_hold: Duration) -> Self {
+        if !min_hold.is_zero() {
+            self.body["min_hold_ms"] = millis(min_hold).into();
+        }
+        self
     }
 
     fn new(path: String, body: Value, wait_ms: u64) -> Self {

@@ -62,12 +62,6 @@ impl ClientBuilder {
         self
     }
 
-    /// Has no effect.
-    #[deprecated(note = "a client always keeps its requests on the endpoints")]
-    pub const fn endpoints_only(self) -> Self {
-        self
-    }
-
     /// Sets the bearer token: a static token, a JWT or an admin token. It is sent with every request, in
     /// cleartext if the endpoint is `http://`.
     pub fn token(mut self, token: &str) -> Self {

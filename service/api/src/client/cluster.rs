@@ -69,7 +69,7 @@ impl Client {
     /// not resolve yet. The client's endpoint must be the leader.
     ///
     /// # Errors
-    /// `invalid-field` from a node before 0.4.0, or the errors of [`add_member`](Self::add_member).
+    /// Those of [`add_member`](Self::add_member).
     pub async fn add_member_at(
         &self,
         request: &AddMemberRequest,

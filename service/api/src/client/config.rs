@@ -14,7 +14,7 @@ use crate::{
     },
     config::{
         AnnotatedHistory, ConfigDiff, ConfigHistory, ConfigList, ConfigWrite, ETag, RollbackRequest,
-        TxnAnswer, TxnCompare, TxnOp, TxnRequest, WriteGuard,
+        TxnAnswer, TxnRequest, WriteGuard,
     },
     header, path,
     query::{DiffQuery, HistoryQuery, ListQuery, PutQuery, ReadQuery, with_parameter},
@@ -107,10 +107,9 @@ impl Client {
         Self { any_key: true, ..self.clone() }
     }
 
-    /// Adds `any_key` to a target if one of the request's keys needs it. Older versions reject that parameter.
-    pub(super) fn for_keys<'k>(&self, target: String, keys: impl IntoIterator<Item = &'k String>) -> String {
-        let is_needed = self.any_key && keys.into_iter().any(|key| !is_path(key));
-        with_parameter(target, "any_key", is_needed.then_some(true))
+    /// Adds `any_key` to the target of a request that names keys, if this client allows any key.
+    pub(super) fn for_keys(&self, target: String) -> String {
+        with_parameter(target, "any_key", self.any_key.then_some(true))
     }
 
     /// Returns the target of a route for one key.
@@ -304,12 +303,8 @@ impl Client {
     ) -> Result<Answer<TxnAnswer>, ClientError> {
         let TxnOptions { guard, idempotency_key } = options.clone();
         let options = WriteOptions { guard, idempotency_key, ..WriteOptions::default() };
-        let call = self.config_write(
-            namespace,
-            Method::POST,
-            self.for_keys(path::txn(namespace), txn_keys(request)),
-            &options,
-        )?;
+        let call =
+            self.config_write(namespace, Method::POST, self.for_keys(path::txn(namespace)), &options)?;
         self.json(call.with_json(request)).await
     }
 
@@ -325,8 +320,7 @@ impl Client {
         self.json(Call::get(path::config(namespace) + &query.to_query_string())).await
     }
 
-    /// Returns a write with this client's message. It is a query parameter, which an older node rejects; a
-    /// header could be dropped silently.
+    /// Returns a write with this client's message. It is a query parameter, because a header could be dropped silently.
     pub(super) fn config_write(
         &self,
         namespace: &str,
@@ -356,19 +350,6 @@ impl Client {
             None => Ok(call),
         }
     }
-}
-
-fn txn_keys(request: &TxnRequest) -> impl Iterator<Item = &String> {
-    let compared = request.compare.iter().filter_map(|compare| match compare {
-        TxnCompare::Revision { key, .. } | TxnCompare::Value { key, .. } | TxnCompare::Exists { key, .. } => {
-            Some(key)
-        }
-        TxnCompare::Held { .. } => None,
-    });
-    compared.chain(request.success.iter().chain(&request.failure).map(|op| match op {
-        TxnOp::Put(put) => &put.key,
-        TxnOp::Delete(op) | TxnOp::Get(op) => &op.key,
-    }))
 }
 
 /// Rejects a session on a write other than a put, instead of ignoring it.

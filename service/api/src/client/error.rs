@@ -178,7 +178,7 @@ impl ClientError {
         let Self::Problem(problem) = self else { return false };
         let code = problem.code();
         let detail = &problem.detail;
-        // No code identifies an unknown parameter, so these are the texts that released nodes send.
+        // No code identifies an unknown parameter, so these are the texts that nodes send.
         let is_unknown_parameter = (detail.starts_with("query: ") && detail.contains("unknown field"))
             || detail.starts_with("this request takes no query parameters");
         matches!(code, ErrorCode::RouteNotFound | ErrorCode::MethodNotAllowed)

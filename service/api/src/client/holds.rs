@@ -5,22 +5,13 @@ use std::time::Duration;
 use reqwest::Method;
 
 use crate::{
-    ErrorCode,
     claims::{ClaimRequest, ClaimView},
-    client::{
-        Answer, Call, Client, ClientError, acquire::AcquireCall, millis, read_json, transport::CallResponse,
-    },
+    client::{Answer, Call, Client, ClientError, acquire::AcquireCall, read_json},
     error::Applied,
     holds::{HoldView, LockStatus, LockStatusList, MaintenanceRequest},
-    locks::HoldRequest,
     path,
     query::{ListQuery, ReadQuery},
 };
-
-/// Returns whether an error may only mean that the cluster cannot have level 5.
-pub(super) fn lacks_level(error: &ClientError) -> bool {
-    matches!(error.code(), Some(ErrorCode::InvalidField | ErrorCode::NotCaughtUp))
-}
 
 /// Marks the error of a later request for a claim that an earlier one may have created.
 pub(super) fn undecided(mut error: ClientError) -> ClientError {
@@ -34,34 +25,6 @@ pub(super) fn undecided(mut error: ClientError) -> ClientError {
 }
 
 impl Client {
-    /// Sends a claim with its minimum hold, if any.
-    pub(super) async fn send_claim_with_hold(
-        &self,
-        mut acquire: AcquireCall,
-        min_hold: Duration,
-    ) -> Result<CallResponse, ClientError> {
-        if min_hold.is_zero() {
-            return self.send_acquire(acquire).await;
-        }
-        let mut with_hold = acquire.clone();
-        with_hold.body["min_hold_ms"] = millis(min_hold).into();
-        let may_exist = match self.send_acquire(with_hold).await {
-            Err(error) if lacks_level(&error) => error.applied() != Applied::No,
-            sent => return sent,
-        };
-        acquire.wait.update();
-        let hold = Call::by_id(Method::POST, acquire.path.clone() + "/hold");
-        let sent = self.send_acquire(acquire).await;
-        let mut reply = if may_exist { sent.map_err(undecided) } else { sent }?;
-        reply.repeated |= may_exist;
-        if let ClaimView::Held(_) = read_json(&reply)?.value {
-            self.empty(hold.with_json(&HoldRequest { min_hold_ms: millis(min_hold) }))
-                .await
-                .map_err(undecided)?;
-        }
-        Ok(reply)
-    }
-
     /// Like [`put_claim`](Self::put_claim), with a [minimum hold](super::LockRequest::min_hold).
     ///
     /// # Errors
@@ -74,8 +37,9 @@ impl Client {
         request: &ClaimRequest,
         min_hold: Duration,
     ) -> Result<Answer<ClaimView>, ClientError> {
-        let acquire = AcquireCall::of_claim(path::claim(namespace, lock, claim), request);
-        read_json(&Box::pin(self.send_claim_with_hold(acquire, min_hold)).await?)
+        let acquire =
+            AcquireCall::of_claim(path::claim(namespace, lock, claim), request).with_min_hold(min_hold);
+        read_json(&Box::pin(self.send_acquire(acquire)).await?)
     }
 
     /// Closes a lock for maintenance, for up to 30 days. Its holders keep it. [`force_release`](Self::force_release) with the

@@ -12,8 +12,7 @@ impl Client {
     /// Returns the cluster level, and the version and supported level of each member. Needs no leader.
     ///
     /// # Errors
-    /// `route-not-found` from a node of the first release, which supports only level 1, or any other
-    /// [`ClientError`].
+    /// Any [`ClientError`].
     pub async fn cluster_level(&self) -> Result<Answer<LevelView>, ClientError> {
         self.json(Call::get(path::CLUSTER_LEVEL.to_owned())).await
     }
@@ -21,8 +20,7 @@ impl Client {
     /// Raises the cluster level permanently. Succeeds without a change if the cluster has at least that level.
     ///
     /// # Errors
-    /// `not-caught-up` if a member lacks the level, `invalid-field` if it is 0 or a node of 0.3.0 or earlier is above it, or the
-    /// errors of [`cluster_level`](Self::cluster_level).
+    /// `not-caught-up` if a member lacks the level, `invalid-field` if it is 0, or any other [`ClientError`].
     pub async fn raise_cluster_level(&self, level: u32) -> Result<Answer<LevelView>, ClientError> {
         let call = Call::new(Method::POST, path::CLUSTER_LEVEL.to_owned(), Replay::ById);
         self.json(call.with_json(&RaiseLevelRequest { level })).await

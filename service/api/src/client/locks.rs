@@ -83,7 +83,7 @@ impl Client {
     /// Like [`delete_session`](Self::delete_session), but the session's lock delay applies to the locks that it holds.
     ///
     /// # Errors
-    /// `invalid-field` or `not-caught-up` if the cluster cannot have level 5, or any other [`ClientError`].
+    /// Any [`ClientError`].
     pub async fn delete_session_as_lost(&self, id: &str) -> Result<Answer<()>, ClientError> {
         self.empty(Call::by_id(Method::DELETE, path::session(id) + "?lost=true")).await
     }

@@ -16,7 +16,7 @@ impl Client {
     /// Retires or resumes the cluster, or ends its quiet period. Succeeds without a change if it is in that state.
     ///
     /// # Errors
-    /// `invalid-field` from another cluster, `not-caught-up` if a member lacks cluster level 5, or any other [`ClientError`].
+    /// `invalid-field` from another cluster, or any other [`ClientError`].
     pub async fn change_operating_state(
         &self,
         request: &OperatingRequest,

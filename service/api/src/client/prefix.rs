@@ -56,8 +56,7 @@ impl Client {
     ) -> Result<Answer<BatchResult>, ClientError> {
         let TxnOptions { guard, idempotency_key } = options.clone();
         let options = WriteOptions { guard, idempotency_key, ..WriteOptions::default() };
-        let keys = request.put.iter().map(|put| &put.key).chain(&request.delete);
-        let target = self.for_keys(path::batch(namespace), keys);
+        let target = self.for_keys(path::batch(namespace));
         self.json(self.config_write(namespace, Method::POST, target, &options)?.with_json(request)).await
     }
 

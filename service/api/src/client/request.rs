@@ -28,8 +28,6 @@ use crate::{
     sessions::ClaimRef,
 };
 
-/// The errors after which a session and its claim are sent one by one.
-const UNSUPPORTED: [ErrorCode; 3] = [ErrorCode::InvalidField, ErrorCode::OutOfRange, ErrorCode::NotCaughtUp];
 /// The default TTL of a guard's own session.
 const TTL_DEFAULT: Duration = Duration::from_secs(15);
 /// The pause before a waiter whose claim or session has ended queues again.
@@ -252,26 +250,16 @@ impl LockRequest {
         wait: Wait,
     ) -> Result<(Session, Option<SentClaim>), ClientError> {
         let settings = settings.with_default_name();
-        if self.also.is_empty() && self.claim.is_none() {
-            let address = ClaimAddress::new(self.target.clone(), random_id());
-            let mut call = self.call(&address, Some(&id));
-            call.body["new_session"] = json!(settings.request());
-            if !self.min_hold.is_zero() {
-                call.body["min_hold_ms"] = millis(self.min_hold).into();
-            }
-            match self.client.during(wait).send(call.call(Duration::ZERO, wait.is_try())).await {
-                Ok(reply) => {
-                    let session = settings.start_after(id, &reply, wait).await?;
-                    let grant =
-                        (reply.wire.status != 202).then(|| self.grant_of(&address, reply)).transpose()?;
-                    return Ok((session, Some(SentClaim { address, grant })));
-                }
-                // Releases up to 0.3.0 lack the field, and a low cluster level the minimum hold.
-                Err(error) if error.code().is_some_and(|code| UNSUPPORTED.contains(&code)) => {}
-                Err(error) => return Err(error),
-            }
+        if !self.also.is_empty() || self.claim.is_some() {
+            return Ok((settings.start_generated(id, wait).await?, None));
         }
-        Ok((settings.start_generated(id, wait).await?, None))
+        let address = ClaimAddress::new(self.target.clone(), random_id());
+        let mut call = self.call(&address, Some(&id));
+        call.body["new_session"] = json!(settings.request());
+        let reply = self.client.during(wait).send(call.call(Duration::ZERO, wait.is_try())).await?;
+        let session = settings.start_after(id, &reply, wait).await?;
+        let grant = (reply.wire.status != 202).then(|| self.grant_of(&address, reply)).transpose()?;
+        Ok((session, Some(SentClaim { address, grant })))
     }
 
     /// Releases `held` as [`LockGuard::release`] does, and then [acquires](Self::acquire). For the same lock that is one
@@ -288,26 +276,19 @@ impl LockRequest {
             return self.acquire().await;
         }
         held.give_up();
-        let combined = Self { release: Some(held.claim().to_owned()), ..self.clone() };
+        let overdue = self.client.timeouts.overdue;
+        let combined = Self { release: Some(held.claim().to_owned()), ..self };
         let mut acquiring = Box::pin(combined.acquire());
-        let (acquired, released) =
-            match tokio::time::timeout(self.client.timeouts.overdue, &mut acquiring).await {
-                Ok(Ok(guard)) => {
-                    held.mark_released();
-                    return Ok(guard);
-                }
-                Ok(failed) => (failed, held.release().await),
-                // An overloaded node admits a release, but not this request.
-                Err(_) => tokio::join!(acquiring, held.release()),
-            };
-        match acquired {
-            // An earlier release of the server rejects the parameter.
-            Err(error) if error.code() == Some(ErrorCode::InvalidField) => {
-                released?;
-                self.acquire().await
+        let (acquired, _released) = match tokio::time::timeout(overdue, &mut acquiring).await {
+            Ok(Ok(guard)) => {
+                held.mark_released();
+                return Ok(guard);
             }
-            acquired => acquired,
-        }
+            Ok(failed) => (failed, held.release().await),
+            // An overloaded node admits a release, but not this request.
+            Err(_) => tokio::join!(acquiring, held.release()),
+        };
+        acquired
     }
 
     /// Acquires the lock in this session or in one that the claim creates, and queues again whenever the claim has ended.
@@ -402,7 +383,7 @@ impl LockRequest {
             ttl: Some(session.map_or(self.ttl, |session| session.lease().ttl())),
             ..self.call(address, session.map(Session::id))
         };
-        self.grant_of(address, self.client.send_claim_with_hold(call, self.min_hold).await?)
+        self.grant_of(address, self.client.send_acquire(call).await?)
     }
 
     fn grant_of(&self, address: &ClaimAddress, reply: CallResponse) -> Result<Grant, ClientError> {
@@ -439,7 +420,8 @@ impl LockRequest {
             of,
             ..ClaimRequest::default()
         };
-        AcquireCall { on_queued: self.on_queued.clone(), ..AcquireCall::of_claim(address.path(), &request) }
+        let call = AcquireCall::of_claim(address.path(), &request).with_min_hold(self.min_hold);
+        AcquireCall { on_queued: self.on_queued.clone(), ..call }
     }
 
     /// Ensures that the granted claim has a lease with a known start, sending a keepalive if necessary.

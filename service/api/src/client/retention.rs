@@ -49,8 +49,7 @@ impl Client {
         let mut request = request.clone();
         let mut total = EraseResult::default();
         loop {
-            let call =
-                Call::new(Method::POST, self.for_keys(path::erase(namespace), &request.key), Replay::ById);
+            let call = Call::new(Method::POST, self.for_keys(path::erase(namespace)), Replay::ById);
             let mut step: Answer<EraseResult> = self.json(call.with_json(&request)).await?;
             step.value.erased += total.erased;
             step.value.existing += total.existing;

@@ -19,7 +19,6 @@ use crate::{
     ErrorCode,
     client::{
         Client, ClientError, LeaseTime,
-        holds::lacks_level,
         keepalives::{self, Participant},
         lease::{Lease, Lost},
         millis, random_id, read_json,
@@ -238,11 +237,7 @@ impl Session {
         if lock_delay.is_zero() || !users.has_holder() {
             return client.delete_session(id).await.map(drop);
         }
-        match client.delete_session_as_lost(id).await {
-            // The session expires, which has the same effect later.
-            Err(error) if lacks_level(&error) => Ok(()),
-            ended => ended.map(drop),
-        }
+        client.delete_session_as_lost(id).await.map(drop)
     }
 
     pub(super) fn lock_delay(&self) -> Duration {

@@ -30,8 +30,7 @@ const HOLDING_MAX: usize = 64;
 #[derive(Debug, Clone)]
 pub(super) struct SessionUsers {
     list: watch::Sender<Vec<SessionUser>>,
-    /// Whether the tasks are independent, and no node has rejected the field `holding`.
-    sends_holding: Arc<AtomicBool>,
+    are_independent: bool,
 }
 
 #[derive(Debug)]
@@ -76,7 +75,7 @@ impl Holding {
     /// Returns their ids as of now, or `None` if the wait keeps all claims. It also names the claims in its way: the server then
     /// does not queue it, so that their holders can pass it.
     pub(super) fn claims(&self) -> Option<Vec<String>> {
-        if !self.users.sends_holding.load(Ordering::Relaxed) {
+        if !self.users.are_independent {
             return None;
         }
         let users = self.users.list.borrow();
@@ -107,7 +106,7 @@ impl Holding {
 
 impl SessionUsers {
     pub(super) fn new(are_independent: bool) -> Self {
-        Self { list: watch::Sender::default(), sends_holding: Arc::new(are_independent.into()) }
+        Self { list: watch::Sender::default(), are_independent }
     }
 
     pub(super) fn join(&self, targets: Vec<LockTarget>, is_exclusive: bool) -> SessionTurn {
@@ -156,14 +155,10 @@ impl SessionTurn {
                     Ok(granted) => return Ok(granted),
                     Err(error) => error,
                 };
-                let is_field_unknown = self.learns_lack_of_holding(&error);
-                if !is_field_unknown && !self.waits_for_others(&error) {
+                if !self.waits_for_others(&error) {
                     break error;
                 }
                 may_exist |= error.applied() != Applied::No;
-                if is_field_unknown {
-                    continue;
-                }
             }
             let pause = RETRY_PERIOD.min(wait.saturating_sub(began.elapsed()));
             // Without a change, it is time to try again too.
@@ -219,14 +214,6 @@ impl SessionTurn {
                 .next()
                 .is_none_or(|first| self.is_in_cycle(users, &[&first.stuck_on[..], &first.targets].concat()))
         })
-    }
-
-    /// Returns whether an error is the rejection of the field `holding` by an earlier release, and records that.
-    fn learns_lack_of_holding(&self, error: &ClientError) -> bool {
-        let is_rejected = matches!(error, ClientError::Problem(problem)
-            if problem.code() == ErrorCode::InvalidField && problem.pointer.as_deref() == Some("/holding"));
-        self.users.sends_holding.fetch_and(!is_rejected, Ordering::Relaxed);
-        is_rejected
     }
 
     /// Records the cycle of a `would-deadlock`, and returns whether it lacks the caller's own locks.

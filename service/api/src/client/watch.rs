@@ -434,9 +434,10 @@ impl<C: Watched> Watch<C> {
             let id = HeaderValue::from_str(&position.to_string()).expect("an event id is ASCII");
             headers.insert(header_name(header::LAST_EVENT_ID), id);
         }
-        let path_and_query =
-            with_parameter(self.path.clone() + &query.to_query_string(), "key", self.key.as_ref());
-        let path_and_query = self.client.for_keys(path_and_query, &self.key);
+        let mut path_and_query = self.path.clone() + &query.to_query_string();
+        if let Some(key) = &self.key {
+            path_and_query = self.client.for_keys(with_parameter(path_and_query, "key", Some(key)));
+        }
         WireRequest { method: Method::GET, path_and_query, headers, body: None }
     }
 

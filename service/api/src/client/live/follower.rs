@@ -204,31 +204,11 @@ impl Shared {
         saved.map_err(ConfigError::Cache).inspect_err(|error| self.note(&error.to_string(), |_| false))
     }
 
-    /// Saves the assigned release if it is applied and no longer provisional. Returns whether it is provisional.
-    async fn confirm(&self, assigned: &Assignment) -> bool {
-        let is_provisional = match assigned.provisional {
-            Some(is_provisional) => is_provisional,
-            None => !self.is_current(assigned.revision).await,
-        };
-        let confirmed = (!is_provisional).then_some(assigned.revision);
+    /// Saves the assigned release if it is applied and no longer provisional.
+    async fn confirm(&self, assigned: &Assignment) {
+        let confirmed = (!assigned.provisional).then_some(assigned.revision);
         // The report has the error.
         let _ = self.save_if_good(|last_good| last_good.confirmed = confirmed).await;
-        is_provisional
-    }
-
-    /// Reads from the status what a node of 0.2.0 leaves out of its response. In doubt, a release is not current.
-    async fn is_current(&self, revision: u64) -> bool {
-        let ConfigSource { client, namespace, report, health, cache, .. } = &self.source;
-        let matters = revision != 0 && (health.is_some() || cache.is_some());
-        if !matters || self.last_good.lock().await.confirmed == Some(revision) {
-            return true;
-        }
-        let prefix = report.prefixes.last().map_or("", String::as_str);
-        let Ok(status) = client.with_deadline(PAUSE).release_status(namespace, prefix).await else {
-            return false;
-        };
-        let current = status.value.current.as_ref();
-        status.value.releases.iter().any(|it| it.revision == revision && Some(&it.name) == current)
     }
 
     fn update(&self, change: impl FnOnce(&mut ConsumerReport)) {
@@ -329,8 +309,8 @@ impl Shared {
                 assigned = self.source.client.report_consumer(&self.source.namespace, &report) => assigned?.value,
                 _ = reports.changed() => continue,
             };
-            let is_provisional = self.confirm(&assigned).await;
-            if !is_provisional {
+            self.confirm(&assigned).await;
+            if !assigned.provisional {
                 *probation = None;
             } else if probation.is_none() || assigned.release.is_some() {
                 // This shows whether the program was well before the release.
@@ -413,7 +393,7 @@ impl Shared {
         }
     }
 
-    /// The keys arrive whether or not the reports do, as on a cluster of an earlier version.
+    /// The keys arrive whether or not the reports do.
     async fn report_keys(self: Arc<Self>) {
         let mut reports = self.report.subscribe();
         reports.mark_changed();

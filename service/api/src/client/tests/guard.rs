@@ -287,26 +287,10 @@ async fn a_maximum_hold_ends_only_its_own_lock() {
 }
 
 #[tokio::test]
-async fn a_claim_creates_its_new_session_unless_the_node_lacks_the_field() {
-    let unknown = Problem::new(ErrorCode::InvalidField, "unknown field").with_pointer("/new_session");
-    let created = MockAction::Respond(json(201, &session_view("s")));
-    for (script, expected) in [
-        (vec![granted(201)], &["claim and session"][..]),
-        (
-            vec![MockAction::Respond(problem(unknown)), created, granted(201)],
-            &["claim and session", "session", "claim"],
-        ),
-    ] {
-        let fixture = LockFixture::new(script).await;
-        let client = client_on(&fixture.clock, &[&fixture.server]);
-        let acquired = client.lock("default", "jobs/a").acquire_in_new_session(client.session(TTL)).await;
-        assert!(acquired.is_ok(), "{acquired:?}");
-        let seen = fixture.server.wait_for(expected.len()).await;
-        let kinds = seen.iter().map(|request| match request.json() {
-            body if body["new_session"].is_object() => "claim and session",
-            body if body["session"].is_string() => "claim",
-            _ => "session",
-        });
-        assert_eq!(kinds.collect::<Vec<_>>(), expected);
-    }
+async fn a_claim_creates_its_new_session() {
+    let fixture = LockFixture::new(vec![granted(201)]).await;
+    let client = client_on(&fixture.clock, &[&fixture.server]);
+    let acquired = client.lock("default", "jobs/a").acquire_in_new_session(client.session(TTL)).await;
+    assert!(acquired.is_ok(), "{acquired:?}");
+    assert!(fixture.server.wait_for(1).await[0].json()["new_session"].is_object());
 }

@@ -85,7 +85,7 @@ pub(super) struct Driver {
 }
 
 /// Returns the path of a program in `HOLDFAST_DRIVERS`. That names a folder with other programs for [`HOLDERS`], such as those
-/// of an earlier release.
+/// of the previous release.
 fn replacement(name: &str) -> Option<PathBuf> {
     std::env::var_os("HOLDFAST_DRIVERS").map(|folder| Path::new(&folder).join(name))
 }

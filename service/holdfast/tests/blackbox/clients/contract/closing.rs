@@ -40,10 +40,14 @@ async fn c12_closing_counts_as_a_loss_or_leaves_the_session_to_expire() -> Resul
         for_each_client(async |case| {
             case.session(LONG_MS, LONG_MS).await?;
             case.call("lock", json!({ "session": "s" })).await?;
+            let close = json!({ "keep_sessions": keep_sessions });
             if is_rejected {
-                case.tap.on("lost=", Action::problem(ErrorCode::NotCaughtUp));
+                case.tap.on("lost=", Action::problem(ErrorCode::Forbidden));
+                // A client may report the rejection, or only log it.
+                case.send("close", close).await?;
+            } else {
+                case.call("close", close).await?;
             }
-            case.call("close", json!({ "keep_sessions": keep_sessions })).await?;
             let lock = case.status().await?.lock;
             let is_kept = keep_sessions || is_rejected;
             ensure!(

@@ -19,23 +19,18 @@ const CLAIMS_WITH_HOLD: &str = "PUT min_hold_ms";
 
 #[tokio::test]
 #[ignore = "needs an outside program: make test-ecosystem"]
-async fn c9_a_minimum_hold_is_part_of_the_claim_unless_the_cluster_is_too_old() -> Result<()> {
+async fn c9_a_minimum_hold_is_part_of_the_claim() -> Result<()> {
     for_each_holder(async |case| {
-        for code in [None, Some(ErrorCode::InvalidField), Some(ErrorCode::NotCaughtUp)] {
-            case.tap.reset();
-            if let Some(code) = code {
-                case.tap.on(CLAIMS_WITH_HOLD, Action::problem(code));
-            }
-            case.call("lock", json!({ "min_hold_ms": LONG_MS })).await?;
-            ensure!((case.tap.count(HOLDS) > 0) == code.is_some(), "after {code:?}");
-            case.call("release", json!({})).await?;
-            case.expect_error("lock", json!({ "min_hold_ms": LONG_MS }), "lock-held").await?;
-            case.revoke().await?;
-        }
+        let claim = json!({ "min_hold_ms": LONG_MS });
+        case.call("lock", claim.clone()).await?;
+        ensure!(case.tap.count(CLAIMS_WITH_HOLD) > 0 && case.tap.count(HOLDS) == 0);
+        case.call("release", json!({})).await?;
+        case.expect_error("lock", claim.clone(), "lock-held").await?;
+        case.revoke().await?;
 
-        case.tap.on(HOLDS, Action::problem(ErrorCode::Forbidden));
-        case.expect_failure("lock", json!({ "min_hold_ms": LONG_MS })).await?;
-        case.wait_for_no_holder().await.context("after its minimum hold could not be set")
+        case.tap.on(CLAIMS_WITH_HOLD, Action::problem(ErrorCode::InvalidField));
+        case.expect_failure("lock", claim).await?;
+        case.wait_for_no_holder().await.context("after its minimum hold was rejected")
     })
     .await
 }

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use holdfast_api::ErrorCode;
 use holdfast_api::client::{LockGuard, Session};
 use reqwest::Method;
 use serde_json::{Value, json};
@@ -192,27 +191,6 @@ async fn wait_for_outer(case: &ContractCase, session: &Session) -> Result<Value>
     let claim = format!("locks/{}%2Fouter/claims/rival", case.name);
     let wait = json!({ "session": session.id(), "wait_ms": 1, "keep_waiting": true });
     Ok(case.request(Method::PUT, &claim, &wait).await?.json().await?)
-}
-
-#[tokio::test]
-#[ignore = "needs an outside program: make test-ecosystem"]
-async fn c13_a_session_stops_naming_its_claims_to_an_earlier_release() -> Result<()> {
-    for_each_client(async |case| {
-        let rejection = Action::problem_with(ErrorCode::InvalidField, &[], |problem| {
-            problem["pointer"] = json!("/holding")
-        });
-        case.tap.on("PUT \"holding\"", rejection);
-        start_independent_session(case).await?;
-        for lock in ["first", "second"] {
-            let claim =
-                json!({ "lock": case.below(lock), "session": "s", "wait_ms": LONG_MS, "min_hold_ms": 1 });
-            case.call("lock", claim).await?;
-        }
-        ensure!(case.tap.count("PUT first \"holding\"") > 0 && case.tap.count("PUT second \"holding\"") == 0);
-        ensure!(case.tap.count("POST /hold") == 0, "it has also given up min_hold_ms");
-        Ok(())
-    })
-    .await
 }
 
 #[tokio::test]

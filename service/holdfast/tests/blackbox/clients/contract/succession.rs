@@ -1,7 +1,7 @@
 //! The rules for a cluster that replaces another.
 //!
 //! The tap gives the responses of one node the ids of several clusters. The node is not the cluster that a client lists as replaced,
-//! so it executes every request, as a node of an older version does.
+//! so it executes every request.
 
 use std::process::Stdio;
 

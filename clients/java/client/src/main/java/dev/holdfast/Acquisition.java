@@ -28,8 +28,6 @@ final class Acquisition {
 
     private Claim claim;
     private boolean isQueued;
-    /** A cluster below level 5 needs a request of its own for the minimum hold (C9). */
-    private boolean sendsMinHold = true;
 
     Acquisition(Locks locks, Target target, LockOptions options) {
         this.locks = locks;
@@ -102,10 +100,6 @@ final class Acquisition {
             }
         }
         awaitGrant();
-        if (!sendsMinHold) {
-            outlastOutage(() -> HeldLock.minHoldRequest(claim, Clock.nanos(options.minHold)))
-                    .orThrow();
-        }
         boolean isOld;
         synchronized (locks) {
             isOld = lease.isOld(claim.createdAt);
@@ -170,9 +164,6 @@ final class Acquisition {
                     }
                     continue;
                 }
-                if (omitsRejectedField(outcome.failure())) {
-                    continue;
-                }
                 throwUnlessOnlyOthersAreInTheWay(outcome.failure());
             }
             if (!canWait) {
@@ -221,23 +212,6 @@ final class Acquisition {
         return true;
     }
 
-    /** Leaves out a field that an older cluster has rejected, and returns whether there was one. */
-    private boolean omitsRejectedField(Failure failure) {
-        synchronized (locks) {
-            if (claim.lease.sendsHolding
-                    && failure.is("invalid-field")
-                    && "/holding".equals(failure.problem().get("pointer").text())) {
-                claim.lease.sendsHolding = false;
-                return true;
-            }
-        }
-        if (sendsMinHold && !options.minHold.isZero() && failure.is("invalid-field", "not-caught-up")) {
-            sendsMinHold = false;
-            return true;
-        }
-        return false;
-    }
-
     /** The server does not queue a session behind itself, so the client waits for the session's other users (C13). */
     private void throwUnlessOnlyOthersAreInTheWay(Failure failure) {
         synchronized (locks) {
@@ -266,7 +240,7 @@ final class Acquisition {
     private Request request() {
         Map<String, Object> fields = target.fields();
         fields.put("label", options.label);
-        if (sendsMinHold && !options.minHold.isZero()) {
+        if (!options.minHold.isZero()) {
             fields.put("min_hold_ms", Clock.millis(Clock.nanos(options.minHold)));
         }
         Request request = new Request("PUT", claim.path).hedged(Request.WRITE_HEDGE);
@@ -278,7 +252,7 @@ final class Acquisition {
             } else {
                 fields.put("session", claim.lease.id);
             }
-            if (canWait && claim.lease.sendsHolding) {
+            if (canWait && claim.lease.options.isIndependent) {
                 fields.put("holding", locks.contention().holding(claim));
             }
         }

@@ -19,12 +19,6 @@ public sealed class HeldLock permits LockHandle {
         locks = claim.lease.locks;
     }
 
-    static Request minHoldRequest(Claim claim, long sinceGrant) {
-        return new Request("POST", claim.path + "/hold")
-                .json(Map.of("min_hold_ms", Clock.millis(sinceGrant)))
-                .hedged(Request.WRITE_HEDGE);
-    }
-
     /**
      * Returns the fencing token, which is larger than that of every earlier grant.
      *
@@ -127,7 +121,10 @@ public sealed class HeldLock permits LockHandle {
         long rest = Clock.nanos(LockOptions.notNegative("minimum hold", fromNow));
         check();
         // The server counts from the grant, which the first attempt precedes.
-        change(minHoldRequest(claim, Clock.now() - claim.createdAt + rest));
+        long sinceGrant = Clock.now() - claim.createdAt + rest;
+        change(new Request("POST", claim.path + "/hold")
+                .json(Map.of("min_hold_ms", Clock.millis(sinceGrant)))
+                .hedged(Request.WRITE_HEDGE));
     }
 
     private void change(Request request) {

@@ -35,8 +35,6 @@ final class Lease {
     boolean hasEnded;
     /** Whether its claims need no deletion, because it is deleted or is meant to expire with them. */
     boolean isSettled;
-    /** Whether its users are independent, and no node has rejected the field {@code holding}. */
-    boolean sendsHolding;
 
     /** The time from which its next keepalive is counted. */
     long triedAt = renewedAt;
@@ -51,7 +49,6 @@ final class Lease {
         this.locks = locks;
         this.options = options;
         ttl = Clock.nanos(options.ttl);
-        sendsHolding = options.isIndependent;
         loss = new Loss(locks.transport().threads());
     }
 

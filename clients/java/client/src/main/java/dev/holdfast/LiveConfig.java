@@ -31,7 +31,7 @@ public final class LiveConfig implements AutoCloseable {
         reporter = new Reporter(transport, namespace, prefixes, options);
         cache = new ConfigCache(transport.endpoints(), namespace, prefixes, options);
         follower = options.isReleased
-                ? new ReleaseFollower(transport, namespace, prefixes, options, reporter, inbox, cache)
+                ? new ReleaseFollower(transport, prefixes, options, reporter, inbox, cache)
                 : new KeyFollower(transport, namespace, prefixes, reporter, inbox);
         receiver = transport.threads().create("config-receiver", this::keepReceiving);
     }

@@ -10,7 +10,6 @@ final class ReleaseFollower implements Follower {
     private static final long PROBATION_PERIOD = Clock.SECOND;
 
     private final Transport transport;
-    private final Namespace namespace;
     private final List<String> prefixes;
     private final LiveOptions options;
     private final Reporter reporter;
@@ -24,14 +23,12 @@ final class ReleaseFollower implements Follower {
 
     ReleaseFollower(
             Transport transport,
-            Namespace namespace,
             List<String> prefixes,
             LiveOptions options,
             Reporter reporter,
             Inbox inbox,
             ConfigCache cache) {
         this.transport = transport;
-        this.namespace = namespace;
         this.prefixes = prefixes;
         this.options = options;
         this.reporter = reporter;
@@ -69,7 +66,7 @@ final class ReleaseFollower implements Follower {
     private void receive(Json assignment, CompletableFuture<Void> outdated) throws InterruptedException {
         long revision = assignment.get("revision").number();
         boolean isNew = assignment.get("release").exists();
-        boolean isProvisional = revision != 0 && isProvisional(assignment);
+        boolean isProvisional = assignment.get("provisional").isTrue();
         cache.assigned(revision, isProvisional);
         if (revision == 0) {
             probation = null;
@@ -115,22 +112,6 @@ final class ReleaseFollower implements Follower {
             inbox.put(() -> new Config(0, null, prefixes, List.of()), false);
         }
         pause(outdated, PROBATION_PERIOD);
-    }
-
-    /** A node of 0.2.0 does not say it. In doubt, a release is provisional. */
-    private boolean isProvisional(Json assignment) throws InterruptedException {
-        if (assignment.get("provisional").exists()) {
-            return assignment.get("provisional").isTrue();
-        }
-        Outcome outcome = transport
-                .start(new Request("GET", namespace.path("rollout")).query("prefix", lastPrefix()))
-                .await();
-        Json status = outcome.failure() == null ? outcome.response().json() : Json.ABSENT;
-        return status.get("releases").list().stream()
-                .filter(release ->
-                        release.get("name").text().equals(status.get("current").text()))
-                .noneMatch(release -> release.get("revision").number()
-                        == assignment.get("revision").number());
     }
 
     private String lastPrefix() {
