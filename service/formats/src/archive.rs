@@ -9,19 +9,18 @@
 //! The header counts the items, so that a truncated file is detected. Users may add blank lines, `#`
 //! comments, and items with only a key and a value, in any order. A file of only such items needs no header.
 
-use std::collections::BTreeMap;
 use std::io::Read;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use holdfast_api::config::ConfigItem;
-use holdfast_api::text::{self, TextError};
+use holdfast_api::text;
 use holdfast_types::{ConfigKey, limits};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
-use crate::value;
-use crate::{Fidelity, Input};
+use crate::limits::Budget;
+use crate::{Fidelity, Input, InputError, value};
 
 /// The value of `format` in the header.
 const FORMAT: &str = "holdfast-config";
@@ -69,25 +68,14 @@ pub fn line(document: &impl Serialize) -> String {
 
 /// A fully validated export.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Archive {
+pub(crate) struct Archive {
     header: Option<ExportHeader>,
     items: Vec<ConfigItem>,
 }
 
-/// The reason why a file is not a valid export.
-#[derive(Debug, thiserror::Error)]
-pub enum ArchiveError {
-    /// The file cannot be read as text.
-    #[error(transparent)]
-    Text(#[from] TextError),
-    /// The line with this number is wrong.
-    #[error("line {0}: {1}")]
-    Line(usize, LineError),
-}
-
 /// The reason why a line is invalid.
 #[derive(Debug, thiserror::Error)]
-pub enum LineError {
+enum LineError {
     #[error("{NO_HEADER}")]
     NoHeader,
     #[error("unsupported export version {0}, expected version {VERSION}")]
@@ -119,6 +107,12 @@ pub enum LineError {
          set \"items\" in the header to {found}"
     )]
     Count { expected: u64, found: u64 },
+}
+
+/// The field that every header has, whatever else is wrong with it.
+#[derive(Deserialize)]
+struct FormatName {
+    format: String,
 }
 
 /// The header fields that identify an export of any version.
@@ -157,42 +151,49 @@ impl AddedItem<'_> {
 }
 
 impl Archive {
-    /// Reads and checks a whole export of at most `bytes_max` bytes, and puts `prefix` before its keys. The
-    /// items are sorted by key. Without `any_key`, every key must be a path.
-    pub fn read(
+    /// Reads and checks a whole export, and puts `prefix` before its keys. The items are sorted by key. Without `any_key`, every key
+    /// must be a path.
+    pub(crate) fn read(
         source: impl Read,
-        bytes_max: u64,
+        mut budget: Budget,
         prefix: &str,
         any_key: bool,
-    ) -> Result<Self, ArchiveError> {
-        let mut lines = text::Lines::new(source, bytes_max)?
-            .filter(|line| !line.as_ref().is_ok_and(|(_, line)| text::is_ignored(line)));
-        let (mut end, first) = lines.next().ok_or(ArchiveError::Line(1, LineError::NoHeader))??;
-        let (mut header, first) = if first.contains("\"key\"") && !is_header(&first) {
-            (None, Some(Ok((end, first))))
-        } else {
-            (Some(read_header(&first).map_err(|fault| ArchiveError::Line(end, fault))?), None)
-        };
+    ) -> Result<Self, InputError> {
+        // Parsing takes far longer than reading, so it starts only when the file is known to be within its limits.
+        let mut lines = Vec::new();
+        for line in text::Lines::new(source, budget.bytes_max) {
+            budget.spend(1, "lines")?;
+            lines.extend(Some(line?).filter(|(_, line)| !text::is_ignored(line)));
+        }
+        let at = |line: usize, fault: LineError| InputError::at(line, fault.to_string());
+        let end = lines.last().map_or(1, |(number, _)| *number);
+        let mut lines = lines.into_iter().peekable();
+        lines.peek().ok_or_else(|| at(1, LineError::NoHeader))?;
+        let header = lines.next_if(|(_, first)| is_header(first) || !first.contains("\"key\""));
+        let header = header.map(|(number, first)| read_header(&first).map_err(|fault| at(number, fault)));
+        let mut header = header.transpose()?;
+
         let exported = header.as_ref().map_or("", |header| &header.prefix);
-        let mut items = BTreeMap::new();
-        for line in first.into_iter().chain(lines) {
-            let (number, text) = line?;
-            let item = read_item(&text, exported, prefix, any_key)
-                .map_err(|fault| ArchiveError::Line(number, fault))?;
-            if let Some(earlier) = items.insert(item.key.clone(), item) {
-                return Err(ArchiveError::Line(number, LineError::Duplicate(earlier.key)));
-            }
-            end = number;
+        let mut items = Vec::with_capacity(lines.len());
+        for (number, text) in lines {
+            items.push((
+                number,
+                read_item(&text, exported, prefix, any_key).map_err(|fault| at(number, fault))?,
+            ));
+        }
+        items.sort_unstable_by(|(one, a), (other, b)| (&a.key, one).cmp(&(&b.key, other)));
+        if let Some([_, (number, again)]) = items.windows(2).find(|pair| pair[0].1.key == pair[1].1.key) {
+            return Err(at(*number, LineError::Duplicate(again.key.clone())));
         }
         if let Some(header) = &mut header {
             header.prefix.insert_str(0, prefix);
             header.secrets.iter_mut().for_each(|secret| secret.insert_str(0, prefix));
             let found = items.len() as u64;
             if found < header.items {
-                return Err(ArchiveError::Line(end, LineError::Count { expected: header.items, found }));
+                return Err(at(end, LineError::Count { expected: header.items, found }));
             }
         }
-        Ok(Self { header, items: items.into_values().collect() })
+        Ok(Self { header, items: items.into_iter().map(|(_, item)| item).collect() })
     }
 }
 
@@ -204,10 +205,10 @@ impl From<Archive> for Input {
 }
 
 /// Returns whether a line is meant as a header, even if it is damaged.
-pub fn is_header(line: &str) -> bool {
+pub(crate) fn is_header(line: &str) -> bool {
     line.contains(FORMAT)
         && (line.starts_with(&format!("{{\"format\":\"{FORMAT}\""))
-            || serde_json::from_str::<serde_json::Value>(line).is_ok_and(|json| json["format"] == FORMAT))
+            || serde_json::from_str::<FormatName>(line).is_ok_and(|name| name.format == FORMAT))
 }
 
 fn read_header(text: &str) -> Result<ExportHeader, LineError> {
@@ -274,7 +275,7 @@ mod tests {
     }
 
     fn message(text: &str) -> String {
-        Archive::read(text.as_bytes(), u64::MAX, "", false).unwrap_err().to_string()
+        Archive::read(text.as_bytes(), Budget::UNLIMITED, "", false).unwrap_err().to_string()
     }
 
     fn header(items: u64) -> ExportHeader {
@@ -292,7 +293,7 @@ mod tests {
         let text = text(&header(2), &items);
         assert_eq!(text.lines().count(), 3);
         assert_eq!(
-            Archive::read(text.as_bytes(), u64::MAX, "", false).unwrap(),
+            Archive::read(text.as_bytes(), Budget::UNLIMITED, "", false).unwrap(),
             Archive { header: Some(header(2)), items }
         );
     }
@@ -302,7 +303,7 @@ mod tests {
         let exported = text(&header(1), &[item("app/b", "größe".as_bytes())]);
         let edited = format!("\u{feff}# staging\n{exported}\n{{\"key\":\"app/a.json\",\"value\":\"1\"}}\n\n");
         let saved: Vec<u8> = edited.replace('\n', "\r\n").encode_utf16().flat_map(u16::to_le_bytes).collect();
-        let items = Archive::read(saved.as_slice(), u64::MAX, "", false).unwrap().items;
+        let items = Archive::read(saved.as_slice(), Budget::UNLIMITED, "", false).unwrap().items;
         let [added, kept] = items.as_slice() else { panic!("{items:?}") };
         assert_eq!((added.key.as_str(), added.content_type.as_str()), ("app/a.json", "application/json"));
         assert_eq!(added.value.as_deref(), Some(b"1".as_slice()));
@@ -345,7 +346,10 @@ mod tests {
     fn a_truncated_file_is_rejected() {
         let whole = text(&header(2), &[item("app/a", b"1"), item("app/b", b"2")]);
         for cut in 0..whole.len() - 1 {
-            assert!(Archive::read(&whole.as_bytes()[..cut], u64::MAX, "", false).is_err(), "cut at {cut}");
+            assert!(
+                Archive::read(&whole.as_bytes()[..cut], Budget::UNLIMITED, "", false).is_err(),
+                "cut at {cut}"
+            );
         }
     }
 }

@@ -9,7 +9,8 @@ use std::path::{Path, PathBuf};
 use holdfast_api::terminal::printable;
 use holdfast_types::{ConfigKey, limits};
 
-use crate::{Entries, InputError, KEYS_MAX};
+use crate::limits::Budget;
+use crate::{Entries, InputError};
 
 /// The link to the current files, in a Kubernetes volume and in a synced directory.
 pub const DATA_LINK: &str = "..data";
@@ -24,38 +25,38 @@ const IGNORED: [&str; 3] = [".git", ".hg", ".svn"];
 pub type Files = BTreeMap<String, Vec<u8>>;
 
 /// Adds each file below `root`, byte for byte.
-pub(crate) fn read(root: &Path, bytes_max: u64, entries: &mut Entries<'_>) -> Result<(), InputError> {
+pub(crate) fn read(root: &Path, budget: Budget, entries: &mut Entries<'_>) -> Result<(), InputError> {
     let data = root.join(DATA_LINK);
     // Resolving the link once gives the files of one revision.
     let root = if data.is_symlink() { &data } else { root };
     let root = root.canonicalize().map_err(|error| InputError::Other(error.to_string()))?;
-    let mut walk = DirectoryWalk { ancestors: vec![root.clone()], bytes_max, bytes: 0, visited: 0, entries };
+    let mut walk = DirectoryWalk { ancestors: vec![root.clone()], budget, bytes: 0, entries };
     walk.visit(&root, "")
 }
 
 struct DirectoryWalk<'a, 'b> {
     /// The resolved paths from the root to the current directory.
     ancestors: Vec<PathBuf>,
-    bytes_max: u64,
+    budget: Budget,
     bytes: u64,
-    visited: usize,
     entries: &'a mut Entries<'b>,
 }
 
 impl DirectoryWalk<'_, '_> {
     fn visit(&mut self, directory: &Path, parent: &str) -> Result<(), InputError> {
         let failed = |name: &str, cause: &str| InputError::Other(printable(&format!("./{name}: {cause}")));
-        let children = fs::read_dir(directory).and_then(Iterator::collect::<io::Result<Vec<_>>>);
-        for child in children.map_err(|error| failed(parent, &error.to_string()))? {
+        let listed = fs::read_dir(directory).map_err(|error| failed(parent, &error.to_string()))?;
+        let mut children = Vec::new();
+        for child in listed {
+            self.budget.spend(1, "files and folders")?;
+            children.push(child.map_err(|error| failed(parent, &error.to_string()))?);
+        }
+        for child in children {
             let file_name = child.file_name();
             let name = format!("{parent}{}", file_name.to_string_lossy());
             let failed = |cause: &str| failed(&name, cause);
             if IGNORED.contains(&file_name.to_str().ok_or_else(|| failed("the name is not UTF-8"))?) {
                 continue;
-            }
-            self.visited += 1;
-            if self.visited > KEYS_MAX {
-                return Err(failed(&format!("the directory has more than {KEYS_MAX} entries")));
             }
             let path = child.path().canonicalize().map_err(|error| failed(&error.to_string()))?;
             if !path.starts_with(&self.ancestors[0]) {
@@ -78,8 +79,9 @@ impl DirectoryWalk<'_, '_> {
                 .and_then(|file| file.take(limits::BATCH_BYTES_MAX as u64 + 1).read_to_end(&mut value))
                 .map_err(|error| failed(&error.to_string()))?;
             self.bytes += value.len() as u64;
-            if self.bytes_max < self.bytes {
-                return Err(failed(&format!("the files exceed {} bytes; raise --max-bytes", self.bytes_max)));
+            let bytes_max = self.budget.bytes_max;
+            if bytes_max < self.bytes {
+                return Err(failed(&format!("the files exceed {bytes_max} bytes; raise --max-bytes")));
             }
             self.entries
                 .add(0, &name, value, None)

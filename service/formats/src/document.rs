@@ -9,10 +9,11 @@ use clap::ValueEnum;
 use holdfast_api::client::ConfigSnapshot;
 use holdfast_api::config::ConfigItem;
 use holdfast_runtime::document::parameter;
+use holdfast_types::limits::BATCH_KEYS_MAX;
 
-use crate::{
-    Input, InputError, InputFormat, ReadOptions, env, json, layout, leaf, read_file, value, write, yaml,
-};
+use crate::limits::{Budget, INPUT_BYTES_MAX_DEFAULT};
+use crate::read::{decode, read_file};
+use crate::{Input, InputError, InputFormat, ReadOptions, env, json, layout, leaf, value, write, yaml};
 
 /// The text that stands for a secret value.
 pub const MASK: &str = "(secret)";
@@ -79,8 +80,12 @@ impl DocumentFormat {
 
     fn write(self, items: &[ConfigItem]) -> Option<String> {
         Some(match self {
-            Self::Yaml => layout::yaml(yaml::parse(&write::yaml(items).ok()?).ok()?.first()?),
-            Self::Json => layout::json(&json::parse(&write::json(items).ok()?).ok()?, "\n") + "\n",
+            Self::Yaml => {
+                layout::yaml(yaml::parse(&write::yaml(items).ok()?, Budget::UNLIMITED).ok()?.first()?)
+            }
+            Self::Json => {
+                layout::json(&json::parse(&write::json(items).ok()?, Budget::UNLIMITED).ok()?, "\n") + "\n"
+            }
             Self::Toml => write::toml(items).ok()?,
             Self::Properties => write::properties(items).ok()?,
             Self::Env => write::env(items, &[], &mut Vec::new()).ok()?,
@@ -88,22 +93,31 @@ impl DocumentFormat {
         })
     }
 
-    fn read(self, bytes: &[u8]) -> Result<Input, InputError> {
-        let format = match self {
+    const fn input(self) -> InputFormat {
+        match self {
             Self::Yaml => InputFormat::Yaml,
             Self::Json => InputFormat::Json,
             Self::Toml => InputFormat::Toml,
             Self::Properties => InputFormat::Properties,
             Self::Env => InputFormat::Env,
             Self::Ini => InputFormat::Ini,
-        };
-        read_file(bytes, "", ReadOptions { format: Some(format), ..ReadOptions::default() })
+        }
+    }
+
+    fn read(self, bytes: &[u8], bytes_max: u64) -> Result<Input, InputError> {
+        let options =
+            ReadOptions { format: Some(self.input()), bytes_max: Some(bytes_max), ..ReadOptions::default() };
+        read_file(bytes, None, options)
     }
 
     /// Returns the name that an item has in a document, if it is read as one item there.
     fn name_of(self, item: &ConfigItem) -> Option<String> {
-        let [only] =
-            self.read(self.write(std::slice::from_ref(item))?.as_bytes()).ok()?.items.try_into().ok()?;
+        let [only] = self
+            .read(self.write(std::slice::from_ref(item))?.as_bytes(), u64::MAX)
+            .ok()?
+            .items
+            .try_into()
+            .ok()?;
         let ConfigItem { key, .. } = only;
         (key == item.key || self == Self::Properties && key == write::property(&item.key, item))
             .then_some(key)
@@ -169,7 +183,7 @@ impl Document {
             let text = format
                 .write(&Vec::from_iter(named.values().map(|(_, visible)| visible.clone())))
                 .unwrap_or_default();
-            let read = format.read(text.as_bytes()).map(|input| input.items).unwrap_or_default();
+            let read = format.read(text.as_bytes(), u64::MAX).map(|input| input.items).unwrap_or_default();
             let read = BTreeMap::from_iter(read.into_iter().map(|item| (item.key.clone(), item)));
             let count = named.len();
             named.retain(|name, _| read.contains_key(name));
@@ -203,7 +217,12 @@ impl Document {
     /// # Errors
     /// The mistake, with its line.
     pub fn edit(&self, text: &[u8]) -> Result<Edit, InputError> {
-        let Input { items, lines, notices, skipped_profile, .. } = self.format.read(text)?;
+        // However large the prefix is, its own text stays within the limits.
+        let bytes_max = INPUT_BYTES_MAX_DEFAULT.max(16 * self.text.len() as u64);
+        let Input { items, lines, notices, skipped_profile, .. } = self.format.read(text, bytes_max)?;
+        if items.len() > self.shown.len() + BATCH_KEYS_MAX {
+            return Err(InputError::TooMany(BATCH_KEYS_MAX, "new keys, which one revision cannot hold"));
+        }
         if let Some(line) = skipped_profile {
             return Err(InputError::at(
                 line,
@@ -217,11 +236,12 @@ impl Document {
                 "the document has no keys; to delete all, use `holdfast config rm --prefix`",
             ));
         }
-        let source = String::from_utf8_lossy(text);
+        let source = decode(text, Some(self.format.input()))?;
         let source = Vec::from_iter(source.lines());
         let mut missing = BTreeMap::from_iter(&self.shown);
         let mut changes = Vec::new();
         let has_secrets = self.has_secrets();
+        let folders = self.dotted_folders();
         for (mut item, line) in items.into_iter().zip(lines) {
             let old = missing.remove(&item.key);
             if old.is_none() && self.format == DocumentFormat::Properties {
@@ -231,7 +251,7 @@ impl Document {
                         "expected name=value, because the document has the format properties",
                     ));
                 }
-                item.key = self.nested(&item.key).unwrap_or(item.key);
+                item.key = nested(&item.key, &folders).unwrap_or(item.key);
             }
             if old.is_some_and(|old| {
                 (&old.read.value, &old.read.content_type) == (&item.value, &item.content_type)
@@ -268,17 +288,12 @@ impl Document {
         Ok(Edit { changes, notices })
     }
 
-    /// Returns the key of a new property in the deepest folder that the text shows with dots.
-    fn nested(&self, name: &str) -> Option<String> {
+    /// Returns the folders that the text shows with dots, by that spelling.
+    fn dotted_folders(&self) -> BTreeMap<String, &str> {
         let keys =
             self.shown.iter().filter(|(shown, it)| **shown != it.stored.key).map(|(_, it)| &it.stored.key);
         let folders = keys.flat_map(|key| key.match_indices('/').map(|(slash, _)| &key[..=slash]));
-        let folder =
-            folders.filter(|folder| name.starts_with(&folder.replace('/', "."))).max_by_key(|it| it.len())?;
-        let rest = &name[folder.len()..];
-        (!rest.is_empty())
-            .then(|| format!("{folder}{}", rest.replace('.', "/")))
-            .filter(|key| crate::names::key(key).is_ok())
+        folders.map(|folder| (folder.replace('/', "."), folder)).collect()
     }
 
     /// Returns a key with its edited value. It keeps what the text does not show.
@@ -310,6 +325,15 @@ impl Document {
         }
         Self::new(&Vec::from_iter(items.into_values()), self.format, |_| false).text
     }
+}
+
+/// Returns the key of a new property in the deepest of the folders that it starts with.
+fn nested(name: &str, folders: &BTreeMap<String, &str>) -> Option<String> {
+    let folder = name.rmatch_indices('.').find_map(|(dot, _)| folders.get(&name[..=dot]))?;
+    let rest = &name[folder.len()..];
+    (!rest.is_empty())
+        .then(|| format!("{folder}{}", rest.replace('.', "/")))
+        .filter(|key| crate::names::key(key).is_ok())
 }
 
 /// Returns whether a line is a property only because Java takes nearly any text for one, as those of YAML, JSON and INI are.

@@ -4,13 +4,14 @@ use holdfast_api::config::ConfigItem;
 use holdfast_types::Random;
 
 use crate::document::{Document, DocumentFormat};
-use crate::{ReadOptions, read_file, value};
+use crate::read::read_file;
+use crate::{ReadOptions, value};
 
 const SHOP: &str = "db:\n  password: hunter2\n  port: 5432\n  url: jdbc:postgresql://db/shop?ssl=true\ndebug: false\nmode: 0644\n\
     routes:\n  - id: orders\n    methods:\n      - GET\n      - no\n      - \"no\"\n  - []\n";
 
 fn import(name: &str, text: &str) -> Vec<ConfigItem> {
-    read_file(text.as_bytes(), name, ReadOptions::default()).unwrap().items
+    read_file(text.as_bytes(), Some(name), ReadOptions::default()).unwrap().items
 }
 
 fn shop(format: DocumentFormat) -> Document {
@@ -165,4 +166,12 @@ fn a_new_property_joins_its_folder_and_neither_yaml_nor_a_mask_is_saved_as_one()
     {
         assert_eq!(document.edit(text.as_bytes()).unwrap_err().line(), Some(2), "{text}");
     }
+}
+
+#[test]
+fn an_edit_with_more_new_keys_than_a_revision_holds_is_refused() {
+    let document = shop(DocumentFormat::Yaml);
+    let added = String::from_iter((0..10_001).map(|index| format!("k{index}: 1\n")));
+    let error = edit(&document, "debug:", &format!("{added}debug:")).unwrap_err();
+    assert_eq!(error, "it has more than 10000 new keys, which one revision cannot hold");
 }

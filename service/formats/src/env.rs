@@ -56,6 +56,14 @@ pub(crate) fn parse(text: &str) -> Result<Vec<Assignment>, InputError> {
     }
 }
 
+/// Returns a notice if a value has what other readers take for a variable.
+pub(crate) fn reference_notice(Assignment { line, name, value }: &Assignment) -> Option<String> {
+    let is_variable = |rest: &str| rest.starts_with(|c: char| c == '{' || c.is_ascii_uppercase());
+    let has_reference = value.split('$').skip(1).any(is_variable);
+    has_reference
+        .then(|| format!("line {line}: the reference in {name:?} is stored as written, not expanded"))
+}
+
 fn split_line(text: &str) -> (&str, &str) {
     text.split_once('\n').unwrap_or((text, ""))
 }

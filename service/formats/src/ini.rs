@@ -1,14 +1,19 @@
 //! Reads INI files as Python's `configparser` does, without interpolation. Each section becomes a folder.
 
+use crate::limits::Budget;
 use crate::{Assignment, InputError};
 
 /// Returns the name in a section header.
-pub(crate) fn section(line: &str) -> Option<&str> {
+fn section(line: &str) -> Option<&str> {
     let (name, rest) = line.trim().strip_prefix('[')?.split_once(']')?;
     (rest.is_empty() || rest.trim_start().starts_with([';', '#'])).then(|| name.trim())
 }
 
-pub(crate) fn parse(text: &str, notices: &mut Vec<String>) -> Result<Vec<Assignment>, InputError> {
+pub(crate) fn parse(
+    text: &str,
+    mut budget: Budget,
+    notices: &mut Vec<String>,
+) -> Result<Vec<Assignment>, InputError> {
     // The indentation of the last name, while its value can continue.
     let mut pairs = Vec::<Assignment>::new();
     let mut folder = String::new();
@@ -40,11 +45,9 @@ pub(crate) fn parse(text: &str, notices: &mut Vec<String>) -> Result<Vec<Assignm
             {
                 notices.push(format!("line {line}: quotes, comments and references stay part of the value"));
             }
-            pairs.push(Assignment {
-                line,
-                name: format!("{folder}{}", name.trim()),
-                value: value.trim().to_owned(),
-            });
+            let name = format!("{folder}{}", name.trim());
+            budget.spend_on_key(&name)?;
+            pairs.push(Assignment { line, name, value: value.trim().to_owned() });
             open = Some(indent);
         }
     }

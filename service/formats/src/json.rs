@@ -1,17 +1,18 @@
 //! Reads JSON, with the comments and trailing commas that config files often have.
 
-use std::fmt;
-
-use serde::de::{Deserialize, Deserializer, MapAccess, Visitor};
+use serde::Deserialize;
 use serde_json::value::RawValue;
 
 use crate::InputError;
-use crate::tree::{LineIndex, Member, Node, NodeKind, check_depth};
+use crate::limits::Budget;
+use crate::tree::{Member, Node, NodeKind, check_depth};
 
-pub(crate) fn parse(text: &str) -> Result<Node, InputError> {
+pub(crate) fn parse(text: &str, budget: Budget) -> Result<Node, InputError> {
     let text = without_comments(text);
-    let raw = serde_json::from_str(&text).map_err(|error| failed(1, &error))?;
-    Document { start: text.as_ptr().addr(), lines: LineIndex::of(&text) }.node(raw, 0)
+    serde_json::from_str::<&RawValue>(&text).map_err(|error| failed(1, &error))?;
+    let mut walk = Walk { rest: &text, line: 1, budget };
+    walk.advance(0);
+    walk.node(0)
 }
 
 /// Describes an error in a text that starts on `line`.
@@ -59,64 +60,59 @@ pub fn without_comments(text: &str) -> String {
     String::from_utf8(bytes).expect("only whole characters are replaced")
 }
 
-/// The position of a text in memory. Raw values borrow from it, so their addresses give their lines.
-struct Document {
-    start: usize,
-    lines: LineIndex,
+/// One pass over a valid document. Unlike a deserializer, it keeps the line of each value, the spelling of numbers, and repeated names.
+struct Walk<'a> {
+    /// The text from the next value, name or closing bracket on.
+    rest: &'a str,
+    line: usize,
+    budget: Budget,
 }
 
-impl Document {
-    fn line(&self, raw: &RawValue) -> usize {
-        self.lines.line(raw.get().as_ptr().addr() - self.start)
+impl<'a> Walk<'a> {
+    /// Skips a token, and the white space and separators after it.
+    fn advance(&mut self, length: usize) {
+        let after = &self.rest[length..];
+        let gap = after
+            .bytes()
+            .take_while(|byte| matches!(byte, b',' | b':') || byte.is_ascii_whitespace())
+            .count();
+        self.line += after[..gap].matches('\n').count();
+        self.rest = &after[gap..];
     }
 
-    fn decode<'a, T: Deserialize<'a>>(&self, raw: &'a RawValue) -> Result<T, InputError> {
-        serde_json::from_str(raw.get()).map_err(|error| failed(self.line(raw), &error))
+    fn scalar<T: Deserialize<'a>>(&mut self) -> Result<T, InputError> {
+        let mut values = serde_json::Deserializer::from_str(self.rest).into_iter();
+        let value =
+            values.next().expect("the document is valid").map_err(|error| failed(self.line, &error))?;
+        self.advance(values.byte_offset());
+        Ok(value)
     }
 
-    fn node(&self, raw: &RawValue, depth: usize) -> Result<Node, InputError> {
-        let line = self.line(raw);
+    /// Reads the parts of a list or an object.
+    fn parts<T>(&mut self, part: impl Fn(&mut Self) -> Result<T, InputError>) -> Result<Vec<T>, InputError> {
+        let mut parts = Vec::new();
+        self.advance(1);
+        while !self.rest.starts_with([']', '}']) {
+            parts.push(part(self)?);
+        }
+        self.advance(1);
+        Ok(parts)
+    }
+
+    fn node(&mut self, depth: usize) -> Result<Node, InputError> {
+        let line = self.line;
         check_depth(depth, line)?;
-        let kind = match raw.get().as_bytes().first() {
-            Some(b'"') => NodeKind::Text(self.decode::<String>(raw)?.into()),
-            Some(b'[') => {
-                let items = self.decode::<Vec<&RawValue>>(raw)?.into_iter();
-                NodeKind::List(items.map(|item| self.node(item, depth + 1)).collect::<Result<_, _>>()?)
-            }
-            Some(b'{') => {
-                let members = self.decode::<RawMembers<'_>>(raw)?.0.into_iter().map(|(name, value)| {
-                    let line = self.line(name);
-                    let name = self.decode::<String>(name)?.into();
-                    Ok(Member { line, name, is_plain: false, value: self.node(value, depth + 1)? })
-                });
-                NodeKind::map(members.collect::<Result<_, InputError>>()?)?
-            }
-            _ => NodeKind::unquoted(raw.get()),
+        self.budget.spend(1, "values")?;
+        let kind = match self.rest.as_bytes().first() {
+            Some(b'"') => NodeKind::Text(self.scalar::<String>()?.into()),
+            Some(b'[') => NodeKind::List(self.parts(|walk| walk.node(depth + 1))?.into()),
+            Some(b'{') => NodeKind::map(self.parts(|walk| {
+                let line = walk.line;
+                let name = walk.scalar::<String>()?.into();
+                Ok(Member { line, name, is_plain: false, value: walk.node(depth + 1)? })
+            })?)?,
+            _ => NodeKind::unquoted(self.scalar::<&RawValue>()?.get()),
         };
         Ok(Node { line, kind })
-    }
-}
-
-/// The members of an object in their order, including duplicates.
-struct RawMembers<'a>(Vec<(&'a RawValue, &'a RawValue)>);
-
-impl<'de> Deserialize<'de> for RawMembers<'de> {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_map(Self(Vec::new()))
-    }
-}
-
-impl<'de> Visitor<'de> for RawMembers<'de> {
-    type Value = Self;
-
-    fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str("an object")
-    }
-
-    fn visit_map<A: MapAccess<'de>>(mut self, mut map: A) -> Result<Self, A::Error> {
-        while let Some(member) = map.next_entry()? {
-            self.0.push(member);
-        }
-        Ok(self)
     }
 }

@@ -6,6 +6,7 @@ use holdfast_api::config::ConfigItem;
 use holdfast_runtime::document::{Syntax, is_ambiguous, parameter, resolve};
 use holdfast_types::{ConfigKey, limits};
 
+use crate::limits::Budget;
 use crate::tree::{JSON, Member, Node, NodeKind, quote};
 use crate::value;
 use crate::{Entries, InputError, json, toml};
@@ -36,6 +37,12 @@ fn flatten_map(
     syntax: Syntax,
     entries: &mut Entries<'_>,
 ) -> Result<(), InputError> {
+    if let Some(long) = members.iter().find(|it| parent.len() + it.name.len() > limits::ANY_KEY_BYTES_MAX) {
+        return Err(InputError::at(
+            long.line,
+            format!("a key is longer than {} bytes", limits::KEY_BYTES_MAX),
+        ));
+    }
     let maps: HashSet<&str> =
         members.iter().filter(|it| children(&it.value).is_some()).map(|it| &*it.name).collect();
     let escapes: HashSet<String> =
@@ -47,12 +54,6 @@ fn flatten_map(
         ));
     }
     for Member { line, name, is_plain, value } in members {
-        if parent.len() + name.len() > limits::ANY_KEY_BYTES_MAX {
-            return Err(InputError::at(
-                *line,
-                format!("a key is longer than {} bytes", limits::KEY_BYTES_MAX),
-            ));
-        }
         let may_collide =
             escapes.contains(&**name) || name.match_indices('/').any(|(at, _)| maps.contains(&name[..at]));
         let (key, marks) = if may_collide || (!entries.any_key && ConfigKey::new(&**name).is_err()) {
@@ -86,13 +87,15 @@ fn flatten_map(
 
 /// Returns a name as one segment of a key.
 fn escaped(name: &str) -> String {
-    let encode = |c: char| match c.to_string() {
-        text if c.is_control() || "/%".contains(c) => {
-            text.bytes().map(|byte| format!("%{byte:02X}")).collect()
+    let mut segment = String::with_capacity(name.len());
+    for c in name.chars() {
+        if c.is_control() || matches!(c, '/' | '%') {
+            segment.extend(c.to_string().bytes().map(|byte| format!("%{byte:02X}")));
+        } else {
+            segment.push(c);
         }
-        text => text,
-    };
-    if matches!(name, "" | "." | "..") { format!("{name}%") } else { name.chars().map(encode).collect() }
+    }
+    if matches!(name, "" | "." | "..") { segment + "%" } else { segment }
 }
 
 /// Returns the value and the media type of a leaf.
@@ -208,8 +211,9 @@ fn inline(
 /// Parses a number, a boolean, null or a list. Returns it with the form that an import stores.
 fn literal(text: &str) -> Option<(Node, String)> {
     serde_json::from_str::<serde::de::IgnoredAny>(text).ok()?;
-    let node =
-        json::parse(text).ok().filter(|node| !matches!(node.kind, NodeKind::Map(_) | NodeKind::Text(_)))?;
+    let node = json::parse(text, Budget::UNLIMITED)
+        .ok()
+        .filter(|node| !matches!(node.kind, NodeKind::Map(_) | NodeKind::Text(_)))?;
     let written = inline(&node, Syntax::Json, &mut |text, kind| {
         if kind == Scalar::Literal { text.to_owned() } else { quote(text) }
     });
@@ -311,7 +315,10 @@ fn convert(text: &str, from: Option<Syntax>, to: Syntax) -> Option<String> {
         Syntax::Yaml if is_special => {
             Some(if lower.ends_with("nan") { ".nan".to_owned() } else { lower.replace("inf", ".inf") })
         }
-        Syntax::Toml if (is_date || from == Some(to)) && toml::parse(&format!("a={text}")).is_ok() => {
+        Syntax::Toml
+            if (is_date || from == Some(to))
+                && toml::parse(&format!("a={text}"), Budget::UNLIMITED).is_ok() =>
+        {
             Some(text.to_owned())
         }
         Syntax::Yaml => resolve(text).or_else(|| is_date.then(|| text.to_ascii_uppercase())),

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::iter::Peekable;
 use std::str::SplitWhitespace;
 
+use crate::limits::Budget;
 use crate::names;
 use crate::{Entries, InputError, ReadOptions};
 
@@ -86,6 +87,7 @@ fn list_of(name: &str) -> Option<&str> {
 pub(crate) fn combine<'a>(
     mut documents: Vec<Entries<'a>>,
     options: ReadOptions<'a>,
+    budget: Budget,
 ) -> Result<Option<Entries<'a>>, InputError> {
     let conditions: Vec<_> = documents.iter_mut().map(take_condition).collect();
     let is_named = |name: &str| {
@@ -102,7 +104,7 @@ pub(crate) fn combine<'a>(
     let (layers, merged): (Vec<_>, Vec<_>) =
         options.profiles.iter().partition(|profile| profile.prefix.is_some());
     let merged: Vec<_> = merged.iter().map(|profile| profile.name.as_str()).collect();
-    let mut all = Entries::new(options);
+    let mut all = Entries::new(options, budget);
     let mut spellings = BTreeMap::new();
     for (mut document, condition) in documents.into_iter().zip(conditions) {
         let mut prefixes = vec![options.prefix];
@@ -128,14 +130,14 @@ pub(crate) fn combine<'a>(
         // Spring replaces a list whole.
         let lists: BTreeSet<_> =
             document.items.keys().filter_map(|key| list_of(&key[options.prefix.len()..])).collect();
-        if !lists.is_empty() {
-            let is_replaced = |key: &str| {
-                prefixes
-                    .iter()
-                    .filter_map(|prefix| list_of(key.strip_prefix(prefix)?))
-                    .any(|list| lists.contains(list))
-            };
-            all.items.retain(|key, _| !is_replaced(key));
+        for prefix in &prefixes {
+            for list in &lists {
+                // All keys that continue with `[` and a digit.
+                let elements = all.items.range(format!("{prefix}{list}[0")..format!("{prefix}{list}[:"));
+                for key in Vec::from_iter(elements.map(|(key, _)| key.clone())) {
+                    all.items.remove(&key);
+                }
+            }
         }
         for (key, (line, item)) in document.items {
             // Spring takes `a.b` and a nested `b` for one property, so a later one must have the key of the first.

@@ -1,8 +1,18 @@
 //! Reads Java properties.
 
+use holdfast_api::text::{self, TextError};
 use java_properties::{LineContent, PropertiesIter};
 
 use crate::{Assignment, InputError};
+
+/// Decodes a file as Java does: it is UTF-8, or else ISO-8859-1. A byte order mark rules out the latter.
+pub(crate) fn decode(bytes: &[u8]) -> Result<String, TextError> {
+    let has_mark = matches!(bytes, [0xef, 0xbb, 0xbf, ..] | [0xff, 0xfe, ..] | [0xfe, 0xff, ..]);
+    if has_mark || std::str::from_utf8(bytes).is_ok() {
+        return text::read(bytes, u64::MAX);
+    }
+    text::read(String::from_iter(bytes.iter().copied().map(char::from)).as_bytes(), u64::MAX)
+}
 
 pub(crate) fn parse(text: &str) -> Result<Vec<Assignment>, InputError> {
     let prepared = prepare(text);

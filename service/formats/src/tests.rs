@@ -1,7 +1,9 @@
 //! Tests of all formats, through the entry points that the commands use.
 
-use holdfast_types::Random;
+use clap::ValueEnum as _;
+use holdfast_types::{Random, limits};
 
+use super::read::read_file;
 use super::*;
 
 type Pairs = Vec<(String, Vec<u8>)>;
@@ -10,8 +12,9 @@ fn pairs(items: &[ConfigItem]) -> Pairs {
     items.iter().map(|item| (item.key.clone(), item.value.clone().unwrap())).collect()
 }
 
+/// Reads a file, or standard input if the name is empty.
 fn import(name: &str, bytes: impl AsRef<[u8]>) -> Result<Input, InputError> {
-    read_file(bytes.as_ref(), name, ReadOptions::default())
+    read_file(bytes.as_ref(), Some(name).filter(|name| !name.is_empty()), ReadOptions::default())
 }
 
 /// Returns the items of a file as `key=value`.
@@ -51,20 +54,117 @@ const SAMPLES: [(&str, &str, &str); 9] = [
 ];
 
 #[test]
-fn every_format_is_read_in_every_encoding_with_or_without_its_name() {
+fn every_format_is_read_in_every_encoding() {
     for (name, port, text) in SAMPLES {
         for (start, end) in [("", "\n"), ("\u{feff}", "\r\n"), ("\u{feff}# größe\n\n", "\r\n")] {
             let saved = format!("{start}{text}").replace('\n', end);
-            let little: Vec<u8> = saved.encode_utf16().flat_map(u16::to_le_bytes).collect();
-            let big: Vec<u8> = saved.encode_utf16().flat_map(u16::to_be_bytes).collect();
-            for (name, bytes) in
-                [(name, saved.as_bytes()), ("", saved.as_bytes()), (name, &little), ("", &big)]
-            {
-                assert_eq!(lines(name, bytes), [&format!("{port}=007"), "motd=Grüße 🔒"], "{name}: {saved}");
+            let marked = format!("\u{feff}{}", saved.trim_start_matches('\u{feff}'));
+            let little: Vec<u8> = marked.encode_utf16().flat_map(u16::to_le_bytes).collect();
+            let big: Vec<u8> = marked.encode_utf16().flat_map(u16::to_be_bytes).collect();
+            let piped = ["a.json", "a.yaml"].contains(&name).then_some("");
+            for name in std::iter::once(name).chain(piped) {
+                for bytes in [saved.as_bytes(), &little, &big] {
+                    assert_eq!(
+                        lines(name, bytes),
+                        [&format!("{port}=007"), "motd=Grüße 🔒"],
+                        "{name}: {saved}"
+                    );
+                }
             }
         }
     }
-    assert_eq!(lines("a.properties", b"name=M\xfcller"), ["name=Müller"]);
+}
+
+#[test]
+fn only_properties_may_be_latin_1() {
+    assert_eq!(lines("a.properties", b"name=M\xfcller \x80"), ["name=Müller \u{80}"]);
+    for (name, bytes) in [
+        ("a.yaml", &b"motd: |\n  # Gr\xfc\xdfe\n"[..]),
+        ("a.toml", b"motd = \"\"\"\n# Gr\xfc\xdfe\"\"\"\n"),
+        ("a.env", b"motd='a\n# Gr\xfc\xdfe'\n"),
+        ("a.ini", b"[a]\n# Gr\xfc\xdfe\n"),
+        ("a.json", b"{}\n# Gr\xfc\xdfe\n"),
+        ("a.ndjson", b"\n# Gr\xfc\xdfe\n"),
+        ("a.properties", b"\xef\xbb\xbfa=1\nb=Gr\xfc\xdfe\n"),
+        ("a.properties", b"a=\xfc\nb=\0\n"),
+    ] {
+        let message = import(name, bytes).unwrap_err().to_string();
+        assert!(message.starts_with("line 2 is not UTF-8 text; save the file as UTF-8"), "{name}: {message}");
+    }
+}
+
+#[test]
+fn the_flag_decides_the_format_then_a_header_then_the_name() {
+    let export = "# a\n{\"format\":\"holdfast-config\",\"version\":1,\"namespace\":\"a\",\"revision\":1,\"prefix\":\"\",\"items\":1}\n\
+                  {\"key\":\"a\",\"value\":\"1\"}\n";
+    for name in ["", "backup", "a.json", "a.yaml"] {
+        assert_eq!(lines(name, export), ["a=1"], "{name}");
+    }
+    // Each of these is also valid in another format, and means something else there.
+    assert_eq!(lines("php.INI", "[s]\na.b = \"C:\\temp\"\n"), ["s/a.b=\"C:\\temp\""]);
+    assert_eq!(lines("a.ini", "a=1\n;b=2\n"), ["a=1"]);
+    assert_eq!(lines("a.json", "{\"key\":\"a\",\"value\":\"1\"}"), ["key=a", "value=1"]);
+    let as_env = ReadOptions { format: Some(InputFormat::Env), ..ReadOptions::default() };
+    assert_eq!(
+        pairs(&read_file(&b"a='1'"[..], Some("a.ini"), as_env).unwrap().items),
+        [("a".into(), b"1".into())]
+    );
+
+    for (name, text) in [
+        ("my.cnf", "[a]\nb=1\n"),
+        ("config", "a: 1\n"),
+        ("", "A=1\nB=2\n"),
+        ("", "[a]\nb = 1\n"),
+        ("", "a = 1\n"),
+        ("", "{\"key\":\"a\",\"value\":\"1\"}\n{\"key\":\"b\",\"value\":\"2\"}\n"),
+    ] {
+        let message = import(name, text).unwrap_err().to_string();
+        assert!(message.contains("with --format"), "{name} {text:?}: {message}");
+    }
+    assert_eq!(lines("", "// a\n{\"a\": 1,}"), ["a=1"]);
+}
+
+#[test]
+fn an_input_with_too_many_values_is_refused_in_every_format() {
+    let many = |part: &str| part.repeat(200_001);
+    let long = "n".repeat(1_000);
+    let numbered = |line: fn(usize) -> String| String::from_iter((0..60_000).map(line));
+    for (name, text, kind) in [
+        ("a.json", format!("{{\"a\":[{}0]}}", many("0,")), "values"),
+        ("a.yaml", format!("a:\n{}", many("- 0\n")), "values"),
+        ("a.toml", format!("a = [{}0]", many("0,")), "lines and values"),
+        ("a.toml", format!("{}a = 0", many("a.")), "lines and values"),
+        ("a.env", many("A=1\n"), "lines"),
+        ("a.ini", many("a=1\n"), "lines"),
+        ("a.properties", many("\n"), "lines"),
+        (
+            "a.ini",
+            format!("[{long}]\n{}", numbered(|at| format!("{at}=\n"))),
+            "keys, or fewer that are very long",
+        ),
+    ] {
+        assert_eq!(
+            import(name, text).unwrap_err().to_string(),
+            format!("it has more than 200000 {kind}"),
+            "{name}"
+        );
+    }
+    let raised = ReadOptions { bytes_max: Some(9 << 20), ..ReadOptions::default() };
+    assert!(read_file(many("\n").as_bytes(), Some("a.env"), raised).is_ok());
+}
+
+#[test]
+fn endless_input_is_refused_in_every_format() {
+    for format in InputFormat::value_variants() {
+        let options = ReadOptions { format: Some(*format), ..ReadOptions::default() };
+        let message = read_file(std::io::repeat(b'\n'), None, options).unwrap_err().to_string();
+        let expected = if *format == InputFormat::Ndjson {
+            "it has more than 2000000 lines"
+        } else {
+            "file is larger than 8388608 bytes"
+        };
+        assert_eq!(message, expected, "{format:?}");
+    }
 }
 
 #[test]
@@ -80,7 +180,7 @@ fn scalars_keep_their_text_and_lists_become_json() {
         lines("a.toml", toml),
         ["a=1_000", "b=0xff", "c=1979-05-27 07:32:00Z", r#"d=[{"z":1.10,"y":"x"}]"#]
     );
-    assert_eq!(lines("", "{\"key\":\"a\",\"value\":1.10}"), ["a=1.10"]);
+    assert_eq!(lines("a.ndjson", "{\"key\":\"a\",\"value\":1.10}"), ["a=1.10"]);
 }
 
 #[test]
@@ -91,7 +191,7 @@ fn yaml_has_merge_keys_and_several_documents() {
                 - {apiVersion: v1, kind: ConfigMap, data: {b: '1'}}\n- {apiVersion: v1, kind: ConfigMap}\n";
     assert_eq!(lines("", list), ["b=1"]);
     let plain = ReadOptions { format: Some(InputFormat::Yaml), ..ReadOptions::default() };
-    assert_eq!(read_file(list.as_bytes(), "", plain).unwrap().items.len(), 3);
+    assert_eq!(read_file(list.as_bytes(), None, plain).unwrap().items.len(), 3);
 }
 
 #[test]
@@ -111,7 +211,7 @@ fn any_key_keeps_the_keys_of_every_format_unchanged() {
         ("a.properties", "a//b=1\n", &["a//b"]),
     ] {
         let options = ReadOptions { any_key: true, ..ReadOptions::default() };
-        let items = read_file(text.as_bytes(), name, options).unwrap().items;
+        let items = read_file(text.as_bytes(), Some(name), options).unwrap().items;
         assert_eq!(items.iter().map(|item| &item.key).collect::<Vec<_>>(), keys);
         assert!(import(name, text).ok().is_none_or(|input| input.items[0].key == "%2Fapi/port"), "{text}");
     }
@@ -142,7 +242,7 @@ fn an_error_names_the_line_and_the_cause() {
         ("a.yaml", "a: !include b", "line 1: the tag !include is not supported"),
         ("a.yaml", "a: &a [*a]", "line 1: an alias refers to a node that contains it"),
         ("a.yaml", "[a]: 1", "line 1: a map key must be a scalar"),
-        ("a.yaml", &doubling, "line 18: aliases expand to more than"),
+        ("a.yaml", &doubling, "it has more than 200000 values once its aliases are expanded"),
         ("a.yaml", &chain, "line 65: the nesting is deeper than 64 levels"),
         ("a.toml", "a = 1\na = 2", "line 2: invalid TOML: duplicate key"),
         (".env", "A=1\nB", "line 2: expected NAME=VALUE"),
@@ -150,15 +250,13 @@ fn an_error_names_the_line_and_the_cause() {
         (".env", "A='x' y", "line 1: text follows the closing quote"),
         (".env", &large, "line 2: key \"B\": the value is larger than 3145728 bytes"),
         ("a.properties", "a=1\nb=C:\\users", "line 2: invalid \\uXXXX escape"),
-        ("page.html", "<a href=\"http://x\">", "line 1: unknown format"),
-        ("notes", "\nhello", "line 2: unknown format"),
     ] {
         let message = import(name, text).unwrap_err().to_string();
         assert!(message.starts_with(expected), "{expected}: {message}");
     }
     let small = ReadOptions { bytes_max: Some(9), ..ReadOptions::default() };
     assert!(matches!(
-        read_file(std::io::repeat(b' '), "", small),
+        read_file(std::io::repeat(b' '), None, small),
         Err(InputError::Text(TextError::TooLarge(9)))
     ));
 }
@@ -377,7 +475,7 @@ fn profiles_become_layers_or_are_skipped_with_a_notice() {
             let profiles: Vec<_> = profiles.iter().map(|text| Profile::parse(text).unwrap()).collect();
             let input = read_file(
                 text.as_bytes(),
-                name,
+                Some(name),
                 ReadOptions { profiles: &profiles, ..ReadOptions::default() },
             )
             .ok()?;
@@ -399,7 +497,7 @@ fn profiles_become_layers_or_are_skipped_with_a_notice() {
 #[test]
 fn ini_has_sections_and_properties_have_the_names_of_spring() {
     assert_eq!(
-        lines("my.cnf", "; a\n[db] ; b\nurl = x://y\n  z\n\nquick\n[b c]\n\tk: v\n\tl=w\n"),
+        lines("my.ini", "; a\n[db] ; b\nurl = x://y\n  z\n\nquick\n[b c]\n\tk: v\n\tl=w\n"),
         ["b c/k=v", "b c/l=w", "db/quick=", "db/url=x://y\nz"]
     );
     let items = import("a.yaml", "a: {'[/**]': [' ö🔒', {b: 0x10}], 'c =': ~, d: {}}").unwrap().items;

@@ -2,11 +2,20 @@
 
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
+use toml_parser::Source;
+use toml_parser::lexer::TokenKind::{Comma, Dot, LeftCurlyBracket, LeftSquareBracket, Newline};
 
 use crate::InputError;
+use crate::limits::Budget;
 use crate::tree::{LineIndex, Member, Node, NodeKind, check_depth};
 
-pub(crate) fn parse(text: &str) -> Result<Node, InputError> {
+pub(crate) fn parse(text: &str, mut budget: Budget) -> Result<Node, InputError> {
+    // The parser builds the whole document at once, with a kilobyte for each table, so count first what may start a value.
+    for token in Source::new(text).lex() {
+        if matches!(token.kind(), Newline | Comma | Dot | LeftSquareBracket | LeftCurlyBracket) {
+            budget.spend(1, "lines and values")?;
+        }
+    }
     let lines = LineIndex::of(text);
     let table = DeTable::parse(text).map_err(|error| {
         let line = lines.line(error.span().unwrap_or_default().start);

@@ -143,8 +143,8 @@ pub fn properties(items: &[ConfigItem]) -> Result<String, String> {
     let mut pairs = BTreeMap::new();
     for item in items.iter().filter(|item| !leaf::is_empty_map(item)) {
         let name = property(&item.key, item);
-        let parsed =
-            leaf::write(item, Syntax::Json, &mut |_| {})?.and_then(|text| super::json::parse(&text).ok());
+        let parsed = leaf::write(item, Syntax::Json, &mut |_| {})?
+            .and_then(|text| super::json::parse(&text, crate::Budget::UNLIMITED).ok());
         add_properties(
             name,
             &parsed.unwrap_or(Node { line: 0, kind: NodeKind::Text(string(item)?.into()) }),

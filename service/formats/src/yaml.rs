@@ -5,24 +5,23 @@ use std::rc::Rc;
 
 use granit_parser::{Event, Parser, ScalarStyle, ScanError, Span, Tag};
 
+use crate::limits::Budget;
 use crate::tree::{Member, Node, NodeKind, check_depth};
 use crate::{InputError, dumps};
 
-/// The size of everything that the aliases of a file expand to.
+/// The size of all text that the aliases of a file expand to.
 const ALIAS_BYTES_MAX: usize = 16 << 20;
-/// The size that each node counts in addition to its text.
-const NODE_BYTES: usize = 32;
 
 type Events<'a> = dyn Iterator<Item = Result<(Event<'a>, Span), ScanError>> + 'a;
 
 /// Returns the documents that are not empty.
-pub(crate) fn parse(text: &str) -> Result<Vec<Node>, InputError> {
+pub(crate) fn parse(text: &str, budget: Budget) -> Result<Vec<Node>, InputError> {
     let options = granit_parser::options! { emit_comments: false };
     let events = Box::new(Parser::new_from_str_with_options(text, options));
     let mut builder =
-        TreeBuilder { events, anchors: HashMap::new(), expanded: 0, is_last_scalar_plain: false };
+        TreeBuilder { events, anchors: HashMap::new(), budget, expanded: 0, is_last_scalar_plain: false };
     let mut documents = Vec::new();
-    while let Some(document) = builder.node(0)? {
+    while let Some(document) = builder.value(0)? {
         documents.extend((!document.is_null()).then_some(document));
     }
     Ok(documents)
@@ -31,13 +30,21 @@ pub(crate) fn parse(text: &str) -> Result<Vec<Node>, InputError> {
 struct TreeBuilder<'a> {
     events: Box<Events<'a>>,
     anchors: HashMap<usize, Node>,
+    budget: Budget,
     /// The size that aliases have expanded to so far.
     expanded: usize,
     is_last_scalar_plain: bool,
 }
 
 impl TreeBuilder<'_> {
-    /// Returns the next node, or `None` at the end of the enclosing collection or of the file.
+    /// Returns the next value, or `None` at the end of the enclosing collection or of the file.
+    fn value(&mut self, depth: usize) -> Result<Option<Node>, InputError> {
+        let node = self.node(depth)?;
+        self.budget.spend(usize::from(node.is_some()), "values")?;
+        Ok(node)
+    }
+
+    /// The same for a name, which does not count against the budget.
     fn node(&mut self, depth: usize) -> Result<Option<Node>, InputError> {
         let (event, span) = loop {
             let next = self.events.next().transpose().map_err(|error| {
@@ -77,7 +84,7 @@ impl TreeBuilder<'_> {
                 _ => NodeKind::unquoted(text),
             }
         } else if matches!(event, Event::SequenceStart { .. }) {
-            let items = std::iter::from_fn(|| self.node(depth + 1).transpose());
+            let items = std::iter::from_fn(|| self.value(depth + 1).transpose());
             NodeKind::List(items.collect::<Result<_, _>>()?)
         } else {
             self.map(depth + 1)?
@@ -111,7 +118,7 @@ impl TreeBuilder<'_> {
                     "the line is indented with a special space, as from a web page; use plain spaces",
                 ));
             }
-            let value = self.node(depth)?.ok_or_else(|| InputError::at(line, "a map key has no value"))?;
+            let value = self.value(depth)?.ok_or_else(|| InputError::at(line, "a map key has no value"))?;
             let sources = value.list().unwrap_or(std::slice::from_ref(&value));
             if &*name == "<<"
                 && is_plain
@@ -133,7 +140,7 @@ impl TreeBuilder<'_> {
     /// Charges the size and depth of an alias on `line` against the limits.
     fn expand(&mut self, node: &Node, depth: usize, line: usize) -> Result<(), InputError> {
         check_depth(depth, line)?;
-        self.expanded += NODE_BYTES;
+        self.budget.spend(1, "values once its aliases are expanded")?;
         match &node.kind {
             NodeKind::Text(text) | NodeKind::Literal(text) | NodeKind::Plain(text) | NodeKind::Null(text) => {
                 self.expanded += text.len()

@@ -38,14 +38,7 @@ impl Syntax {
 /// Checks that a value has the syntax of its media type. The error does not quote the value.
 pub fn check_syntax(media_type: &str, value: &[u8]) -> Result<(), String> {
     let Some(syntax) = Syntax::of(media_type) else { return Ok(()) };
-    let decoded;
-    let text = match std::str::from_utf8(value) {
-        Ok(text) => text.trim_start_matches('\u{feff}'),
-        Err(_) => {
-            decoded = holdfast_text::read(value, u64::MAX).map_err(|error| error.to_string())?;
-            &decoded
-        }
-    };
+    let text = &holdfast_text::read(value, u64::MAX).map_err(|error| format!("not text: {error}"))?;
     match syntax {
         Syntax::Json => serde_json::from_str::<&serde_json::value::RawValue>(text)
             .map(drop)

@@ -1,8 +1,11 @@
 //! Reads text files in the encodings that editors use, for command-line tools.
 //!
-//! The encoding is UTF-8 or UTF-16, with or without a byte order mark. Lines end with LF, CRLF or CR.
+//! A file is UTF-8, unless a byte order mark says that it is UTF-16. Lines end with LF, CRLF or CR. Anything else is refused, because
+//! a guess or a replacement character would change a value silently.
 
-use std::io::{self, BufReader, Bytes, Chain, Cursor, Read};
+use std::io::{self, BufRead as _, BufReader, Read};
+
+use encoding_rs::{Decoder, DecoderResult, UTF_8};
 
 /// The error returned when a file cannot be read as text. It never quotes the file, which may hold secrets.
 #[derive(Debug, thiserror::Error)]
@@ -18,105 +21,49 @@ pub enum TextError {
     #[error("line {0} is longer than {LINE_BYTES_MAX} bytes")]
     LineTooLong(usize),
     /// The line with this number is in another encoding, or is binary data.
-    #[error("line {0} is not UTF-8 or UTF-16 text; save the file as UTF-8")]
+    #[error("line {0} is not UTF-8 text; save the file as UTF-8, or unpack it if it is compressed")]
     Encoding(usize),
-    /// The file is a gzip archive.
-    #[error("file is compressed; decompress it with gunzip")]
-    Compressed,
 }
 
-/// The longest line, in bytes. It fits the largest value as a JSON string in UTF-16.
+/// The longest line of [`Lines`], in bytes. It fits the largest value as a JSON string.
 pub const LINE_BYTES_MAX: usize = 20 << 20;
+/// The part of a file that is decoded at once.
+const CHUNK_BYTES: usize = 64 << 10;
 
-#[derive(Debug, Clone, Copy)]
-enum Encoding {
-    Utf8,
-    Utf16Le,
-    Utf16Be,
-}
-
-/// An iterator over the lines of a file, without their line ends, each with its number from 1.
-#[derive(Debug)]
+/// An iterator over the lines of a file, without their line ends, each with its number from 1. It ends after an error.
 pub struct Lines<R> {
-    bytes: Bytes<BufReader<Chain<Cursor<Vec<u8>>, R>>>,
-    encoding: Encoding,
-    bytes_max: u64,
-    bytes_read: u64,
+    chunks: Chunks<R>,
+    /// The decoded text, of which the part before `start` has been returned.
+    text: String,
+    start: usize,
     number: usize,
-    follows_cr: bool,
 }
 
 impl<R: Read> Lines<R> {
-    /// Detects the encoding of `source`. Iteration fails once more than `bytes_max` bytes have been read.
-    ///
-    /// # Errors
-    /// [`TextError`] if the start of the file cannot be read or is not text.
-    pub fn new(mut source: R, bytes_max: u64) -> Result<Self, TextError> {
-        let mut start = Vec::new();
-        source.by_ref().take(2).read_to_end(&mut start)?;
-        let encoding = match start[..] {
-            [0x1f, 0x8b] => return Err(TextError::Compressed),
-            [0xff, 0xfe] | [1..=0x7f, 0] => Encoding::Utf16Le,
-            [0xfe, 0xff] | [0, 1..=0x7f] => Encoding::Utf16Be,
-            _ => Encoding::Utf8,
-        };
-        let bytes = BufReader::new(Cursor::new(start).chain(source)).bytes();
-        Ok(Self { bytes, encoding, bytes_max, bytes_read: 0, number: 0, follows_cr: false })
+    /// Starts to read `source`. Iteration fails once more than `bytes_max` bytes have been read.
+    pub fn new(source: R, bytes_max: u64) -> Self {
+        Self { chunks: Chunks::new(source, bytes_max), text: String::new(), start: 0, number: 0 }
     }
 
     fn next_line(&mut self) -> Result<Option<String>, TextError> {
-        let (cr, lf): (&[u8], &[u8]) = match self.encoding {
-            Encoding::Utf8 => (b"\r", b"\n"),
-            Encoding::Utf16Le => (b"\r\0", b"\n\0"),
-            Encoding::Utf16Be => (b"\0\r", b"\0\n"),
-        };
         self.number += 1;
-        let mut line = Vec::new();
-        while let Some(byte) = self.bytes.next() {
-            let byte = byte?;
-            line.push(byte);
-            self.bytes_read += 1;
-            if self.bytes_read > self.bytes_max {
-                return Err(TextError::TooLarge(self.bytes_max));
-            }
+        let mut line = String::new();
+        loop {
+            let rest = &self.text[self.start..];
+            let end = rest.find('\n');
+            line.push_str(&rest[..end.unwrap_or(rest.len())]);
             if line.len() > LINE_BYTES_MAX {
                 return Err(TextError::LineTooLong(self.number));
+            } else if line[line.len() - end.unwrap_or(rest.len())..].contains('\0') {
+                return Err(TextError::Encoding(self.number));
+            } else if let Some(end) = end {
+                self.start += end + 1;
+                return Ok(Some(line));
             }
-            if byte > b'\r'
-                || !line.len().is_multiple_of(lf.len())
-                || !(line.ends_with(cr) || line.ends_with(lf))
-            {
-                continue;
-            }
-            let ends_crlf = self.follows_cr && line == lf;
-            self.follows_cr = line.ends_with(cr);
-            line.truncate(line.len() - lf.len());
-            if !ends_crlf {
-                return self.decode(line).map(Some);
-            }
+            let Some(text) = self.chunks.next()? else { return Ok(None) };
+            self.text = text;
+            self.start = 0;
         }
-        if line.is_empty() { Ok(None) } else { self.decode(line).map(Some) }
-    }
-
-    fn decode(&self, line: Vec<u8>) -> Result<String, TextError> {
-        let utf16 = |unit: fn([u8; 2]) -> u16| {
-            let (units, rest) = line.as_chunks();
-            let text: Result<String, _> = char::decode_utf16(units.iter().copied().map(unit)).collect();
-            text.ok().filter(|_| rest.is_empty())
-        };
-        let text = match self.encoding {
-            Encoding::Utf16Le => utf16(u16::from_le_bytes),
-            Encoding::Utf16Be => utf16(u16::from_be_bytes),
-            // A comment in a legacy code page does no harm.
-            Encoding::Utf8 if line.trim_ascii_start().starts_with(b"#") => {
-                Some(String::from_utf8_lossy(&line).into_owned())
-            }
-            Encoding::Utf8 => String::from_utf8(line).ok(),
-        };
-        let mut text = text.filter(|text| !text.contains('\0')).ok_or(TextError::Encoding(self.number))?;
-        // Concatenated files have a byte order mark at the start of later lines too.
-        text.drain(..text.len() - text.trim_start_matches('\u{feff}').len());
-        Ok(text)
     }
 }
 
@@ -124,7 +71,12 @@ impl<R: Read> Iterator for Lines<R> {
     type Item = Result<(usize, String), TextError>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        self.next_line().transpose().map(|line| Ok((self.number, line?)))
+        let line = self.next_line();
+        if !matches!(line, Ok(Some(_))) {
+            self.start = self.text.len();
+            self.chunks.is_finished = true;
+        }
+        line.transpose().map(|line| Ok((self.number, line?)))
     }
 }
 
@@ -133,7 +85,94 @@ impl<R: Read> Iterator for Lines<R> {
 /// # Errors
 /// [`TextError`] if the file cannot be read, is too large or is not text.
 pub fn read(source: impl Read, bytes_max: u64) -> Result<String, TextError> {
-    Lines::new(source, bytes_max)?.map(|line| Ok(line?.1 + "\n")).collect()
+    let mut chunks = Chunks::new(source, bytes_max);
+    let mut text = String::new();
+    while let Some(chunk) = chunks.next()? {
+        text.push_str(&chunk);
+        if let Some(at) = chunk.find('\0') {
+            let before = &text[..text.len() - chunk.len() + at];
+            return Err(TextError::Encoding(before.matches('\n').count() + 1));
+        }
+    }
+    Ok(text)
+}
+
+/// The decoder. Its text has only LF as a line end, also after the last line, and NUL in place of malformed bytes, so that one check
+/// refuses both.
+struct Chunks<R> {
+    source: BufReader<R>,
+    decoder: Decoder,
+    bytes_max: u64,
+    bytes_read: u64,
+    /// Whether the text so far ends with CR, to which a following LF belongs.
+    follows_cr: bool,
+    is_at_line_start: bool,
+    is_finished: bool,
+}
+
+impl<R: Read> Chunks<R> {
+    fn new(source: R, bytes_max: u64) -> Self {
+        Self {
+            source: BufReader::with_capacity(CHUNK_BYTES, source),
+            // It follows a byte order mark.
+            decoder: UTF_8.new_decoder(),
+            bytes_max,
+            bytes_read: 0,
+            follows_cr: false,
+            is_at_line_start: true,
+            is_finished: false,
+        }
+    }
+
+    fn next(&mut self) -> Result<Option<String>, TextError> {
+        if self.is_finished {
+            return Ok(None);
+        }
+        let bytes = match self.source.fill_buf() {
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => return Ok(Some(String::new())),
+            filled => filled?,
+        };
+        self.is_finished = bytes.is_empty();
+        let capacity = self.decoder.max_utf8_buffer_length_without_replacement(bytes.len());
+        let mut text = String::with_capacity(capacity.expect("a chunk is small"));
+        let (result, length) =
+            self.decoder.decode_to_string_without_replacement(bytes, &mut text, self.is_finished);
+        self.source.consume(length);
+        self.bytes_read += length as u64;
+        if self.bytes_read > self.bytes_max {
+            return Err(TextError::TooLarge(self.bytes_max));
+        }
+        if matches!(result, DecoderResult::Malformed(..)) {
+            text.push('\0');
+        }
+        Ok(Some(self.with_plain_line_ends(text)))
+    }
+
+    /// Also drops a byte order mark at the start of a line, which is where `cat` leaves it when it joins files.
+    fn with_plain_line_ends(&mut self, mut text: String) -> String {
+        if !text.is_empty() {
+            if std::mem::replace(&mut self.follows_cr, text.ends_with('\r')) && text.starts_with('\n') {
+                text.remove(0);
+            }
+            if self.is_at_line_start && text.starts_with('\u{feff}') {
+                text.remove(0);
+            }
+        }
+        // A search for one byte is much faster than a replacement.
+        if text.contains('\r') {
+            text = text.replace("\r\n", "\n").replace('\r', "\n");
+        }
+        if text.contains('\u{feff}') {
+            text = text.replace("\n\u{feff}", "\n");
+        }
+        if !text.is_empty() {
+            self.is_at_line_start = text.ends_with('\n');
+        }
+        if self.is_finished && !self.is_at_line_start {
+            text.push('\n');
+        }
+        text
+    }
 }
 
 /// Returns whether a line is blank or a `#` comment.
@@ -175,39 +214,77 @@ mod tests {
         read(source, bytes_max).unwrap_err().to_string()
     }
 
-    #[test]
-    fn every_encoding_and_line_end_gives_the_same_text() {
-        for mark in ["", "\u{feff}"] {
-            for end in ["\n", "\r\n", "\r"] {
-                for text in [TEXT, TEXT.trim_end()] {
-                    let saved = format!("{mark}{}", text.replace('\n', end));
-                    let little: Vec<u8> = saved.encode_utf16().flat_map(u16::to_le_bytes).collect();
-                    let big: Vec<u8> = saved.encode_utf16().flat_map(u16::to_be_bytes).collect();
-                    for bytes in [saved.as_bytes(), &little, &big] {
-                        // A pipe may deliver the first byte alone.
-                        let source = bytes[..1].chain(&bytes[1..]);
-                        assert_eq!(read(source, 1_000).unwrap(), TEXT, "{bytes:?}");
-                    }
-                }
-            }
+    /// A pipe that delivers one byte at a time.
+    struct Drip<'a>(&'a [u8]);
+
+    impl Read for Drip<'_> {
+        fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+            self.0.read(&mut buffer[..1])
         }
-        assert_eq!(read(&b""[..], 0).unwrap(), "");
+    }
+
+    fn lines(source: impl Read) -> Result<String, TextError> {
+        Lines::new(source, u64::MAX).map(|line| Ok(line?.1 + "\n")).collect()
+    }
+
+    /// Reads a file in every way, which must all agree.
+    fn outcome(bytes: &[u8]) -> Result<String, String> {
+        let [first, others @ ..] =
+            [read(bytes, 1_000), read(Drip(bytes), 1_000), lines(bytes), lines(Drip(bytes))]
+                .map(|read| read.map_err(|error| error.to_string()));
+        assert!(others.iter().all(|other| *other == first), "{bytes:?}: {first:?}, {others:?}");
+        first
     }
 
     #[test]
-    fn other_encodings_are_refused_except_in_comments() {
-        let second = "line 2 is not UTF-8 or UTF-16 text; save the file as UTF-8";
-        assert_eq!(message(&b"a\nM\xfcller\n"[..], 100), second);
-        assert_eq!(message(&b"a\0\n\0b"[..], 100), second);
-        assert!(message(&b"\xff\xfe\0\0a\0\0\0"[..], 100).starts_with("line 1 is not UTF-8"), "UTF-32");
-        assert!(message(&b"\x1f\x8b\x08"[..], 100).contains("gunzip"));
-        assert_eq!(first_entry(&b"# M\xfcller\ntoken"[..]).unwrap().as_deref(), Some("token"));
+    fn every_encoding_and_line_end_gives_the_same_text() {
+        for end in ["\n", "\r\n", "\r"] {
+            for text in [TEXT, TEXT.trim_end()] {
+                let plain = text.replace('\n', end);
+                let marked = format!("\u{feff}{plain}");
+                let little: Vec<u8> = marked.encode_utf16().flat_map(u16::to_le_bytes).collect();
+                let big: Vec<u8> = marked.encode_utf16().flat_map(u16::to_be_bytes).collect();
+                for bytes in [plain.as_bytes(), marked.as_bytes(), &little, &big] {
+                    assert_eq!(outcome(bytes).as_deref(), Ok(TEXT), "{bytes:?}");
+                }
+            }
+        }
+        assert_eq!(outcome(b"").as_deref(), Ok(""));
+    }
+
+    #[test]
+    fn joined_files_lose_their_byte_order_marks() {
+        let joined = "\u{feff}a\r\n\u{feff}b\u{feff}\n";
+        assert_eq!(outcome(joined.as_bytes()).as_deref(), Ok("a\nb\u{feff}\n"));
+    }
+
+    #[test]
+    fn anything_else_is_refused_with_its_line_and_the_remedy() {
+        for (what, bytes, line) in [
+            ("Latin-1", &b"a\nM\xfcller\n"[..], 2),
+            ("Latin-1 in a comment", b"a\r\nb\r# M\xfcller\n", 3),
+            ("a character that is cut off", b"a\n\xc3", 2),
+            ("NUL", b"a\nb\0\n", 2),
+            ("UTF-16 without a mark", b"a\0\n\0", 1),
+            ("UTF-16 with an odd length", b"\xff\xfea\0\n\0b", 2),
+            ("half of a surrogate pair", b"\xff\xfe\x3d\xd8a\0", 1),
+            ("UTF-32", b"\xff\xfe\0\0a\0\0\0", 1),
+            ("gzip", b"\x1f\x8b\x08", 1),
+        ] {
+            let expected = format!(
+                "line {line} is not UTF-8 text; save the file as UTF-8, or unpack it if it is compressed"
+            );
+            assert_eq!(outcome(bytes), Err(expected), "{what}");
+        }
     }
 
     #[test]
     fn endless_input_is_refused() {
         assert_eq!(message(io::repeat(b'\n'), 100), "file is larger than 100 bytes");
-        assert_eq!(message(io::repeat(b'x'), u64::MAX), "line 1 is longer than 20971520 bytes");
+        assert!(message(io::repeat(0), u64::MAX).starts_with("line 1 is not UTF-8"));
+        let mut lines = Lines::new(io::repeat(b'x'), u64::MAX);
+        assert_eq!(lines.next().unwrap().unwrap_err().to_string(), "line 1 is longer than 20971520 bytes");
+        assert!(lines.next().is_none());
     }
 
     #[test]

@@ -12,6 +12,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use holdfast_api::config::{Znode, ZnodeImport};
 use holdfast_api::query::ReadQuery;
+use holdfast_api::text;
 use holdfast_runtime::exit::{ExitReason, Fatal};
 use holdfast_types::limits::{
     ANY_KEY_BYTES_MAX, ZNODE_ACL_MAX, ZNODE_ID_BYTES_MAX, ZOOKEEPER_FRAME_BYTES_DEFAULT,
@@ -134,15 +135,12 @@ impl ImportArgs {
         if self.source.contains([',', '/']) || !self.source.contains(':') {
             return Err(usage("the source must be one HOST:PORT, without a chroot"));
         }
-        let digests = self.digest_file.as_ref().map(std::fs::read_to_string).transpose();
+        let read = |path| text::read(std::fs::File::open(path)?, text::SECRET_BYTES_MAX);
+        let digests = self.digest_file.as_ref().map(read).transpose();
         let digests = digests
             .map_err(|error| usage(&format!("cannot read --digest-file: {error}")))?
             .unwrap_or_default();
-        let digests: Vec<_> = digests
-            .trim_start_matches('\u{feff}')
-            .split(['\r', '\n'])
-            .filter(|line| !line.trim().is_empty())
-            .collect();
+        let digests: Vec<_> = digests.lines().filter(|line| !line.trim().is_empty()).collect();
         if !digests.iter().all(|line| line.contains(':')) {
             return Err(usage("each line of --digest-file must be user:password"));
         }

@@ -40,7 +40,8 @@ pub(super) struct ImportArgs {
     /// Put this prefix before every key. A missing / is added to its end
     #[arg(long, value_name = "PREFIX", value_parser = names::folder)]
     prefix: Option<String>,
-    /// Format of the input [default: detected from its name and content]
+    /// Format of the input [default: an export by its header, or else by the extension of the file; standard input is JSON
+    /// or YAML]
     #[arg(long, value_enum)]
     format: Option<InputFormat>,
     /// Import the documents of a Spring profile: as a layer under PREFIX, or merged into the others. Can be repeated
@@ -59,8 +60,8 @@ pub(super) struct ImportArgs {
     /// How to handle ephemeral keys, which belonged to a session when exported
     #[arg(long, value_enum, value_name = "HOW", default_value_t = EphemeralPolicy::Skip)]
     ephemeral: EphemeralPolicy,
-    /// Refuse a larger input, because all of it is held in memory [default: 1 GiB for the output of
-    /// `holdfast config export`, otherwise 64 MiB]
+    /// Refuse a larger input, because all of it is held in memory. A higher limit also allows more lines and values
+    /// [default: 256 MiB for the output of `holdfast config export`, 64 MiB for a directory, otherwise 8 MiB]
     #[arg(long, value_name = "BYTES")]
     max_bytes: Option<u64>,
 }
@@ -283,7 +284,7 @@ fn read(args: &ImportArgs) -> Result<Input, Fatal> {
     let input = match formats::read(&args.path, output::stdin().lock(), options) {
         Ok(input) => input,
         Err(InputError::Text(TextError::Io(error))) => return Err(cannot_read(&path, &error)),
-        Err(InputError::Text(error @ TextError::TooLarge(_))) => {
+        Err(error @ (InputError::Text(TextError::TooLarge(_)) | InputError::TooMany(..))) => {
             return Err(refused(&format!("{error}; raise --max-bytes, or import one prefix at a time")));
         }
         Err(error) => return Err(refused(&error.to_string())),

@@ -1,9 +1,7 @@
 //! Imports and exports of other formats than the archive, imports of many keys, and `config exec`.
 
-use std::path::PathBuf;
-
 use anyhow::{Result, ensure};
-use holdfast_tests::harness::{Binary, Cluster, NodeOptions, Scratch, Shell};
+use holdfast_tests::harness::{Scratch, Shell};
 use serde_json::{Value, json};
 
 use crate::cli::config::{FAILED, USAGE, bytes, keys, node, put, text, with_input};
@@ -64,7 +62,7 @@ async fn a_file_is_imported_exported_and_passed_to_a_program() -> Result<()> {
     assert_eq!(exported, json!({ "db": { "port": 7 }, "motd": "Grüße", "tags": ["a"] }));
     for (prefix, format, count) in [("app", "yaml", 3), ("app/db", "env", 1), ("app/db", "configmap", 1)] {
         let exported = bytes(&shell, &["config", "export", prefix, "--format", format])?;
-        let (report, _) = import(&shell, &["--prefix", prefix, "--prune"], &exported)?;
+        let (report, _) = import(&shell, &["--prefix", prefix, "--prune", "--format", format], &exported)?;
         ensure!(report["unchanged"] == count && revisions(&report) == 0, "{format}: {report}");
     }
     let to_folder = ["config", "export", "app/", "--format", "directory", "--to", text(&folder)?];
@@ -102,33 +100,40 @@ async fn a_file_is_imported_exported_and_passed_to_a_program() -> Result<()> {
 #[tokio::test]
 async fn two_thousand_keys_with_two_mebibytes_are_one_revision_and_more_go_in_batches() -> Result<()> {
     let (_cluster, shell) = node().await?;
-    let (report, notices) = import(&shell, &["--prefix", "a"], &variables(2_000, &"x".repeat(1_049)))?;
+    let (report, notices) =
+        import(&shell, &["--prefix", "a", "--format=env"], &variables(2_000, &"x".repeat(1_049)))?;
     ensure!(revisions(&report) == 1 && !notices.contains("batches"), "{notices}");
     let list = shell.json(&["config", "list", "a/"])?;
     let items = list["items"].as_array().into_iter().flatten();
     ensure!(items.filter(|item| item["mod_revision"] == report["revisions"][0]).count() == 2_000);
 
-    let (report, notices) = import(&shell, &["--prefix", "b"], &variables(4, &"x".repeat(800 << 10)))?;
+    let (report, notices) =
+        import(&shell, &["--prefix", "b", "--format=env"], &variables(4, &"x".repeat(800 << 10)))?;
     ensure!(revisions(&report) == 2 && notices.contains("goes in batches"), "{notices}");
     ensure!(keys(&shell.json(&["config", "list", "b/"])?).len() == 4);
     Ok(())
 }
 
-/// The node is the release in `HOLDFAST_RELEASE_DIR`, or else one that keeps its cluster at level 1.
 #[tokio::test]
-async fn an_import_uses_transactions_if_a_member_lacks_the_cluster_level() -> Result<()> {
-    let cluster = if let Some(dir) = std::env::var_os("HOLDFAST_RELEASE_DIR") {
-        let release = Binary::at(PathBuf::from(dir).join("debug/holdfast"))?;
-        Cluster::start_binary(&release, 1, &NodeOptions::default()).await?
-    } else {
-        Cluster::start_with(1, &NodeOptions::default().with_level_max(1)).await?
-    };
-    let shell = Shell::at(&cluster.endpoints()[..1])?;
-    let input = [variables(200, "1"), variables(1, &"x".repeat(400 << 10))].concat();
-    let (report, notices) = import(&shell, &["-m", "Release 1"], &input)?;
-    ensure!(notices.contains("goes in batches") && notices.contains("message is not recorded"), "{notices}");
-    ensure!(revisions(&report) == 3 && keys(&shell.json(&["config", "list"])?).len() == 200, "{notices}");
-    let (report, notices) = import(&shell, &[], &variables(100, "2"))?;
-    ensure!(revisions(&report) == 1 && !notices.contains("batches"), "{notices}");
+async fn an_input_past_a_limit_is_refused_with_the_remedy() -> Result<()> {
+    let (_cluster, shell) = node().await?;
+    let scratch = Scratch::new()?;
+    let list = |count: usize| format!("a = [{}0]", "0,".repeat(count)).into_bytes();
+    for (name, content, cause) in [
+        ("large.toml", list(10_000_000), "larger than 8388608 bytes; raise --max-bytes"),
+        ("dense.toml", list(1_000_000), "more than 200000 lines and values; raise --max-bytes"),
+        (
+            "latin.yaml",
+            b"motd: |\n  # Gr\xfc\xdfe\n".to_vec(),
+            "line 2 is not UTF-8 text; save the file as UTF-8",
+        ),
+        ("my.cnf", b"[a]\nb = 1\n".to_vec(), "name its format with --format"),
+    ] {
+        let file = scratch.path().join(name);
+        std::fs::write(&file, content)?;
+        let message = shell.refusal(USAGE, &["config", "import", text(&file)?])?;
+        ensure!(message.contains(cause), "{name}: {message}");
+    }
+    ensure!(keys(&shell.json(&["config", "list"])?).is_empty());
     Ok(())
 }

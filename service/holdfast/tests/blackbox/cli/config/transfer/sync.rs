@@ -131,7 +131,7 @@ const KEYS: usize = 130;
 /// A deployment: every value is its number, and one more key is named after it.
 fn deployment(number: usize) -> Vec<u8> {
     let names = (0..KEYS).map(|index| format!("K{index}")).chain([format!("ONLY{number}")]);
-    names.flat_map(|name| format!("{name}={number}\n").into_bytes()).collect()
+    names.flat_map(|name| format!("{name}: {number}\n").into_bytes()).collect()
 }
 
 /// Reads the directory as the manual says, until `stop`, and returns the deployments that it has found.
