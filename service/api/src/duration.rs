@@ -1,11 +1,14 @@
-//! Parsing and formatting of durations for command-line tools.
+//! The durations that people type and read. A day has 24 hours, and every text of [`brief`] is accepted by [`parse`].
 
 use std::time::Duration;
 
+use jiff::SpanRelativeTo;
 use jiff::fmt::friendly::SpanParser;
 
-/// A number with more digits than this can overflow, whatever its unit.
-const SAFE_DIGITS_MAX: usize = 15;
+/// A number with more digits than this can exceed the range of jiff, depending on its unit.
+const SAFE_DIGITS_MAX: usize = 6;
+/// That range, which is about 20,000 years.
+const MILLIS_MAX: u64 = 7_304_484 * 86_400_000;
 
 /// The error returned when a duration cannot be parsed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -14,16 +17,18 @@ pub enum DurationError {
     #[error("missing unit: add one, such as {0}s or {0}ms")]
     UnitMissing(String),
     /// The text is not a sequence of numbers with known units.
-    #[error("expected numbers with units (h, m, s or ms), largest first, such as 15s, 500ms, 1.5s or 1m30s")]
+    #[error(
+        "expected numbers with units (d, h, m, s or ms), largest first, such as 15s, 500ms, 1.5s, 1m30s or 7d"
+    )]
     Malformed,
-    /// The duration in milliseconds does not fit in a `u64`.
+    /// A number stands for more than 20,000 years.
     #[error("the duration is too long")]
     TooLong,
 }
 
-/// Parses a duration in the style of Go, such as `15s`, `500ms`, `1.5s` or `1h30m`.
+/// Parses a duration in the style of Go, such as `15s`, `500ms`, `1.5s`, `1h30m` or `7d`.
 ///
-/// Units go from largest to smallest, and only the last number can have a fraction. `0` needs no unit.
+/// Units go from largest to smallest, and only the last number can have a fraction, unless it counts days. `0` needs no unit.
 ///
 /// # Errors
 /// [`DurationError`] if the text is not a valid duration.
@@ -35,19 +40,26 @@ pub fn parse(text: &str) -> Result<Duration, DurationError> {
         return Err(DurationError::UnitMissing(text.to_owned()));
     }
     // jiff accepts more, and would read `1,500ms` as 1.5 ms.
-    if !text.chars().all(|c| c.is_ascii_digit() || ".hmsuµn".contains(c)) {
+    if !text.chars().all(|c| c.is_ascii_digit() || ".dhmsuµn".contains(c)) {
         return Err(DurationError::Malformed);
     }
-    // jiff limits the number of digits, including leading zeros.
-    let zeros = text.len() - text.trim_start_matches('0').len();
-    let text = &text[zeros.saturating_sub(1)..];
-    let is_huge = |digits: &str| digits.len() > SAFE_DIGITS_MAX;
-    match SpanParser::new().parse_unsigned_duration(text) {
-        Ok(duration) if u64::try_from(duration.as_millis()).is_ok() => Ok(duration),
-        Ok(_) => Err(DurationError::TooLong),
-        Err(_) if text.split(|c: char| !c.is_ascii_digit()).any(is_huge) => Err(DurationError::TooLong),
+    let duration = SpanParser::new()
+        .parse_span(text)
+        .and_then(|span| span.to_duration(SpanRelativeTo::days_are_24_hours()));
+    let is_huge = text.split(|c: char| !c.is_ascii_digit()).any(|digits| digits.len() > SAFE_DIGITS_MAX);
+    match duration {
+        Ok(duration) => Ok(duration.unsigned_abs()),
+        Err(_) if is_huge => Err(DurationError::TooLong),
         Err(_) => Err(DurationError::Malformed),
     }
+}
+
+/// Like [`parse`], in whole milliseconds.
+///
+/// # Errors
+/// [`DurationError`] if the text is not a valid duration.
+pub fn parse_millis(text: &str) -> Result<u64, DurationError> {
+    u64::try_from(parse(text)?.as_millis()).map_err(|_| DurationError::TooLong)
 }
 
 fn is_digits(text: &str) -> bool {
@@ -57,7 +69,7 @@ fn is_digits(text: &str) -> bool {
 /// Formats milliseconds with at most two units: `850ms`, `41s`, `2m5s`, `3h0m`, `2d4h`.
 #[must_use]
 pub fn brief(millis: u64) -> String {
-    let seconds = millis / 1_000;
+    let seconds = millis.min(MILLIS_MAX) / 1_000;
     match seconds {
         0 => format!("{millis}ms"),
         1..60 => format!("{seconds}s"),
@@ -88,6 +100,10 @@ mod tests {
             ("0.25h", 900_000),
             ("1h2m3.5s", 3_723_500),
             ("2000us", 2),
+            ("1d", 86_400_000),
+            ("365d", 31_536_000_000),
+            ("1d12h0.5m", 129_630_000),
+            ("007s", 7_000),
             ("0", 0),
         ] {
             assert_eq!(parse(text), Ok(Duration::from_millis(millis)), "{text}");
@@ -96,14 +112,14 @@ mod tests {
 
     #[test]
     fn an_integer_with_one_unit_is_exact_over_the_whole_range() {
-        for (unit, unit_ms) in [("ms", 1), ("s", 1_000), ("m", 60_000), ("h", 3_600_000)] {
-            let largest = u64::MAX / unit_ms;
+        for (unit, unit_ms) in [("ms", 1), ("s", 1_000), ("m", 60_000), ("h", 3_600_000), ("d", 86_400_000)] {
+            let largest = MILLIS_MAX / unit_ms;
             for number in (0..64).map(|shift| largest >> shift) {
                 let expected = Ok(Duration::from_millis(number * unit_ms));
                 assert_eq!(parse(&format!("{number}{unit}")), expected);
-                assert_eq!(parse(&format!("{number:030}{unit}")), expected);
+                assert_eq!(parse(&format!("{number:018}{unit}")), expected);
             }
-            assert_eq!(parse(&format!("{}{unit}", u128::from(largest) + 1)), Err(DurationError::TooLong));
+            assert_eq!(parse(&format!("{}{unit}", 2 * largest)), Err(DurationError::TooLong));
         }
     }
 
@@ -117,11 +133,21 @@ mod tests {
 
     #[test]
     fn malformed_durations_are_rejected() {
-        for text in ["", "s", "-1s", "1,500ms", "1:30:00", "30s1m", "1..5s", "1 s", "1d", "1S", "10s5"] {
+        for text in [
+            "", "s", "-1s", "1,500ms", "1:30:00", "30s1m", "1..5s", "1 s", "1.5d", "1h1d", "1w", "1S", "10s5",
+        ] {
             assert_eq!(parse(text), Err(DurationError::Malformed), "{text:?}");
         }
         assert_eq!(parse("99999999999999999999s"), Err(DurationError::TooLong));
         assert_eq!(parse("18446744073709551615h"), Err(DurationError::TooLong));
+    }
+
+    #[test]
+    fn every_formatted_duration_is_parsed_to_one_with_the_same_text() {
+        for millis in (0..64).map(|shift| u64::MAX >> shift).chain([0, 60_000, 172_800_000]) {
+            let text = brief(millis);
+            assert_eq!(parse_millis(&text).map(brief).as_ref(), Ok(&text));
+        }
     }
 
     #[test]

@@ -12,7 +12,6 @@ use holdfast_runtime::exit::{ExitReason, Fatal};
 use holdfast_types::limits;
 use tokio::time::Instant;
 
-use crate::config::retention::parse_age;
 use crate::lock::status;
 use crate::target::ClientTarget;
 use crate::{names, output};
@@ -39,7 +38,7 @@ pub(crate) struct HoldArgs {
 }
 
 fn hold_time(text: &str) -> Result<u64, String> {
-    let for_ms = parse_age(text)?;
+    let for_ms = duration::parse_millis(text).map_err(|error| error.to_string())?;
     let is_in_range = (1..=limits::MAINTENANCE_MS_MAX).contains(&for_ms);
     if is_in_range { Ok(for_ms) } else { Err("a hold lasts from 1ms to 30d".to_owned()) }
 }

@@ -71,9 +71,9 @@ fn ttl_limit(text: &str) -> Result<TtlLimit, String> {
     if text == "none" {
         return Ok(TtlLimit(None));
     }
-    let limit = duration::parse(text).map_err(|error| format!("expected none or a time: {error}"))?;
-    let ms = u64::try_from(limit.as_millis()).ok().filter(|ms| (1_000..=QUIET_MS_MAX).contains(ms));
-    ms.map(|ms| TtlLimit(Some(ms))).ok_or_else(|| "it must be between 1s and 30 days".to_owned())
+    let ms = duration::parse_millis(text).map_err(|error| format!("expected none or a time: {error}"))?;
+    let is_in_range = (1_000..=QUIET_MS_MAX).contains(&ms);
+    if is_in_range { Ok(TtlLimit(Some(ms))) } else { Err("it must be between 1s and 30 days".to_owned()) }
 }
 
 pub(crate) async fn max_ttl(cluster: &ClusterClient, args: &MaxTtlArgs, format: Format) -> Result<(), Fatal> {

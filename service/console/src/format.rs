@@ -2,6 +2,7 @@
 
 use std::fmt::Write as _;
 
+pub(crate) use holdfast_api::duration::brief as duration;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use sha2::{Digest, Sha256};
 
@@ -15,17 +16,6 @@ pub(crate) fn url(page: &str, parameters: &[(&str, &str)]) -> String {
             write!(url, "{}{name}={}", if at == 0 { '?' } else { '&' }, utf8_percent_encode(value, ESCAPED));
     }
     url
-}
-
-/// Formats a duration in its two largest units, from seconds up.
-pub(crate) fn duration(ms: u64) -> String {
-    let (large, unit, small, small_unit) = match ms / 1_000 {
-        seconds @ ..60 => (seconds, 's', 0, ' '),
-        seconds @ 60..3_600 => (seconds / 60, 'm', seconds % 60, 's'),
-        seconds @ 3_600..86_400 => (seconds / 3_600, 'h', seconds % 3_600 / 60, 'm'),
-        seconds => (seconds / 86_400, 'd', seconds % 86_400 / 3_600, 'h'),
-    };
-    if small == 0 { format!("{large}{unit}") } else { format!("{large}{unit} {small}{small_unit}") }
 }
 
 pub(crate) fn ago(ms: u64) -> String {

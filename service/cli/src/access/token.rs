@@ -6,7 +6,7 @@ use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use clap::{Args, Subcommand};
 use holdfast_api::access::Token;
-use holdfast_api::duration::{self, DurationError};
+use holdfast_api::duration;
 use holdfast_runtime::exit::Fatal;
 use serde_json::json;
 use sha2::{Digest, Sha256};
@@ -72,18 +72,9 @@ fn parse_name(text: &str) -> Result<String, String> {
     })
 }
 
-/// Parses a duration, or a whole number of days.
 fn parse_lifetime(text: &str) -> Result<Duration, String> {
-    let lifetime = match text.strip_suffix('d').and_then(|days| days.parse::<u32>().ok()) {
-        Some(days) => Ok(Duration::from_secs(u64::from(days) * 86_400)),
-        None => duration::parse(text),
-    };
-    match lifetime {
-        Ok(lifetime) if lifetime.as_secs() > 0 => Ok(lifetime),
-        Ok(_) => Err("it must be at least 1s".to_owned()),
-        Err(error @ DurationError::TooLong) => Err(error.to_string()),
-        Err(_) => Err("expected a number with a unit (d, h, m or s), such as 90d or 12h".to_owned()),
-    }
+    let lifetime = duration::parse(text).map_err(|error| error.to_string())?;
+    if lifetime.as_secs() > 0 { Ok(lifetime) } else { Err("it must be at least 1s".to_owned()) }
 }
 
 pub(super) async fn run(command: TokenCommand, target: &ClientTarget) -> Result<(), Fatal> {

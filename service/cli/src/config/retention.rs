@@ -1,7 +1,6 @@
 //! `holdfast config retention` and `erase`: how much history is kept, and removing values from it.
 
 use clap::Args;
-use holdfast_api::ErrorCode;
 use holdfast_api::client::ClientError;
 use holdfast_api::config::{EraseRequest, Retention, RetentionChange};
 use holdfast_api::duration;
@@ -27,7 +26,7 @@ pub(super) struct RetentionArgs {
     #[arg(long, value_name = "N")]
     versions: Option<u64>,
     /// Keep any other version for this long after it was overwritten or deleted, such as 12h or 30d
-    #[arg(long, value_name = "DURATION", value_parser = parse_age)]
+    #[arg(long, value_name = "TIME", value_parser = duration::parse_millis)]
     age: Option<u64>,
     /// Delete the oldest versions regardless above this size, such as 256MiB. For the cluster, this is the sum of all
     /// namespaces
@@ -53,16 +52,6 @@ pub(super) struct EraseArgs {
     all: bool,
     #[command(flatten)]
     confirm: ConfirmArgs,
-}
-
-/// Parses a duration that may begin with days. Returns milliseconds.
-pub(crate) fn parse_age(text: &str) -> Result<u64, String> {
-    let (days, rest) = text
-        .split_once('d')
-        .and_then(|(days, rest)| Some((days.parse::<u32>().ok()?, if rest.is_empty() { "0" } else { rest })))
-        .unwrap_or((0, text));
-    let rest = duration::parse(rest).map_err(|error| error.to_string())?;
-    Ok(u64::try_from(u128::from(days) * 86_400_000 + rest.as_millis()).unwrap_or(u64::MAX))
 }
 
 fn parse_limit(text: &str) -> Result<u64, String> {
@@ -122,7 +111,7 @@ pub(super) async fn retention(args: RetentionArgs, target: &ClientTarget) -> Res
     let is_read = !reset && change == RetentionChange::default();
     let change = (!reset).then_some(&change);
     if !is_read && confirm.asks() {
-        // An earlier release has no preview, and the change itself reports any other error.
+        // Without a preview it still asks. The change itself reports the error.
         let preview = preview(target, namespace, change).await.unwrap_or_default();
         if preview.due_versions != Some(0) {
             let unknown = || format!("delete the history of {scope} that the new retention does not keep");
@@ -192,10 +181,6 @@ pub(super) async fn erase(
             Ok(0) => {}
             Ok(count) => {
                 confirm::ask(&format!("erase {count} past value{} of {what}", plural(count))).await?
-            }
-            // An earlier release does not know the field. The erase itself reports any other invalid one.
-            Err(error) if error.code() == Some(ErrorCode::InvalidField) => {
-                confirm::ask(&format!("erase all past values of {what}")).await?
             }
             Err(error) => return Err(target.failed(&format!("erase {what}"), &error)),
         }

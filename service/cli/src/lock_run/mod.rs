@@ -37,7 +37,6 @@ use holdfast_runtime::exit::{ExitReason, Fatal};
 use holdfast_types::limits::{LOCK_DELAY_MS_MAX, MIN_HOLD_MS_MAX};
 pub use reexec::run_hidden;
 
-use crate::config::retention::parse_age;
 use crate::lock_run::hold::{LockHolder, RunOutcome};
 use crate::lock_run::signals::{ForwardedSignal, Signals};
 use crate::lock_run::timing::Timing;
@@ -48,7 +47,7 @@ use crate::target::ClientTarget;
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The timeout of the release after the lock was lost, when the cluster is probably unreachable.
 const LOST_RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
-/// The longest lock delay for which this process waits itself. The server applies a longer one, which needs cluster level 5.
+/// The longest lock delay for which this process waits itself. The server applies a longer one.
 const LOCAL_DELAY_MAX: Duration = Duration::from_secs(5);
 
 /// The exit codes, for the help.
@@ -157,14 +156,13 @@ impl WaitLimit {
 
 fn wait(text: &str) -> Result<WaitLimit, duration::DurationError> {
     match text {
-        "0" => Ok(WaitLimit::For(Duration::ZERO)),
         "forever" => Ok(WaitLimit::Forever),
         time => duration::parse(time).map(WaitLimit::For),
     }
 }
 
 fn min_hold(text: &str) -> Result<Duration, String> {
-    let hold_ms = parse_age(text)?;
+    let hold_ms = duration::parse_millis(text).map_err(|error| error.to_string())?;
     if MIN_HOLD_MS_MAX < hold_ms {
         Err("the limit is 30d".to_owned())
     } else {
@@ -173,8 +171,7 @@ fn min_hold(text: &str) -> Result<Duration, String> {
 }
 
 fn lock_delay(text: &str) -> Result<Duration, String> {
-    let delay =
-        if text == "0" { Duration::ZERO } else { duration::parse(text).map_err(|it| it.to_string())? };
+    let delay = duration::parse(text).map_err(|error| error.to_string())?;
     let longest = Duration::from_millis(LOCK_DELAY_MS_MAX);
     if longest < delay { Err(format!("the limit is {}", brief(longest))) } else { Ok(delay) }
 }
