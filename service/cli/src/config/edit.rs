@@ -204,12 +204,13 @@ pub(super) async fn open_editor(what: &str, path: &Path) -> Result<bool, Fatal> 
         .into_iter()
         .find_map(|name| std::env::var(name).ok().filter(|editor| !editor.trim().is_empty()));
     let editor = editor.unwrap_or_else(|| EDITOR_DEFAULT.to_owned());
-    let mut words = editor.split_whitespace();
-    let program = words.next().unwrap_or(EDITOR_DEFAULT);
+    // The variable is a shell command, as it is for git. `exec` leaves no shell in between, which Ctrl-C would end.
+    let mut command = tokio::process::Command::new("/bin/sh");
+    command.arg("-c").arg(format!("exec {} \"$@\"", editor.trim())).arg("holdfast").arg(path);
     let mut stop = StopSignal::catch_all()?;
     let status = async {
         let descendants = Descendants::adopt()?;
-        let mut child = tokio::process::Command::new(program).args(words).arg(path).spawn()?;
+        let mut child = command.spawn()?;
         tokio::select! {
             // A hangup also reaches the editor, whose failure must not discard the text.
             biased;
@@ -221,20 +222,25 @@ pub(super) async fn open_editor(what: &str, path: &Path) -> Result<bool, Fatal> 
             status = child.wait() => status.map(Some),
         }
     };
+    let not_started = |cause: &str| {
+        let reason = format!(
+            "cannot {what}: cannot start the editor {editor}: {cause}\n  \
+             next:  set VISUAL or EDITOR to an editor command, with quotes around a path that has spaces"
+        );
+        Err(Fatal::new(ExitReason::Usage, reason))
+    };
     match status.await {
         Ok(None) => Ok(false),
         Ok(Some(status)) if status.success() => Ok(true),
+        // The shell has these codes for a command that it cannot run.
+        Ok(Some(status)) if matches!(status.code(), Some(126 | 127)) => {
+            not_started("it is missing or not executable")
+        }
         Ok(Some(status)) => {
             let reason = format!("cannot {what}: the editor {editor} failed ({status}); nothing was changed");
             Err(Fatal::new(ExitReason::Refused, reason))
         }
-        Err(error) => {
-            let reason = format!(
-                "cannot {what}: cannot start the editor {editor}: {error}\n  \
-                 next:  set VISUAL or EDITOR to an editor command"
-            );
-            Err(Fatal::new(ExitReason::Usage, reason))
-        }
+        Err(error) => not_started(&error.to_string()),
     }
 }
 

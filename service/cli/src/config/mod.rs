@@ -108,7 +108,7 @@ enum Command {
     Put(item::PutArgs),
     /// Edit a value, or all keys of a prefix as one document, in your editor
     ///
-    /// Opens the value in $VISUAL or $EDITOR (default: vi) and writes back what you save. If
+    /// Opens the value in $VISUAL or $EDITOR (a shell command; default: vi) and writes back what you save. If
     /// the key was modified in the meantime, the write is rejected and your edit is saved in a
     /// file. A key that does not exist is created.
     ///

@@ -3,7 +3,7 @@
 use anyhow::{Context, Result, ensure};
 use holdfast_tests::harness::{Scratch, Shell, write_program};
 
-use super::{CONFLICT, FAILED, node, put, text, with_input};
+use super::{CONFLICT, FAILED, USAGE, node, put, text, with_input};
 
 /// Returns a shell whose editor is the script `editor`, with the file in `$1`.
 fn editing(shell: &Shell, scratch: &Scratch, editor: &str) -> Result<Shell> {
@@ -49,6 +49,20 @@ async fn the_text_saved_in_the_editor_is_written() -> Result<()> {
     ])?;
     ensure!(shell.text(&["config", "get", "app/new.json"])? == "[]");
     ensure!(drafts(&scratch)?.is_empty(), "{:?}", drafts(&scratch)?);
+    Ok(())
+}
+
+#[tokio::test]
+async fn the_editor_is_a_shell_command() -> Result<()> {
+    let (_cluster, shell) = node().await?;
+    let scratch = Scratch::new()?;
+    let path = scratch.path().join("Text Editor");
+    write_program(&path, "printf %s \"$1\" > \"$2\"")?;
+    let edit = ["config", "edit", "app/color"];
+    shell.clone().with_env("VISUAL", &format!("\"{}\" 'dark blue'", text(&path)?)).text(&edit)?;
+    ensure!(shell.text(&["config", "get", "app/color"])? == "dark blue");
+    let message = shell.with_env("VISUAL", text(&path)?).refusal(USAGE, &edit)?;
+    ensure!(message.contains("quotes around a path that has spaces"), "{message}");
     Ok(())
 }
 
