@@ -1,5 +1,7 @@
 //! Text formatting for terminals: tables, and escaping of untrusted text.
 
+use unicode_width::UnicodeWidthStr as _;
+
 /// Formats rows as a table with headings. Each column is as wide as its widest cell.
 #[must_use]
 pub fn table(headings: &[&str], rows: &[Vec<String>]) -> String {
@@ -19,13 +21,16 @@ pub fn facts(facts: &[(&str, String)]) -> String {
 
 fn columns(rows: &[Vec<String>]) -> String {
     let width = |column: usize| {
-        let cells = rows.iter().filter_map(|row| row.get(column)).map(|cell| cell.chars().count());
+        let cells = rows.iter().filter_map(|row| row.get(column)).map(|cell| cell.width());
         cells.max().unwrap_or(0)
     };
     let widths: Vec<usize> = (0..rows.first().map_or(0, Vec::len)).map(width).collect();
     let mut text = String::new();
     for row in rows {
-        let padded = row.iter().zip(&widths).map(|(cell, width)| format!("{cell:<width$}"));
+        let padded = row
+            .iter()
+            .zip(&widths)
+            .map(|(cell, width)| format!("{cell}{}", " ".repeat(width - cell.width())));
         text.push_str(padded.collect::<Vec<_>>().join("  ").trim_end());
         text.push('\n');
     }
@@ -55,6 +60,12 @@ mod tests {
             facts(&[("id", "7".to_owned()), ("phase", "Running".to_owned())]),
             "id     7\nphase  Running\n"
         );
+    }
+
+    #[test]
+    fn wide_and_combining_characters_count_as_a_terminal_shows_them() {
+        let rows = [["設定値", "1"], ["e\u{301}", "2"]].map(|row| row.map(ToOwned::to_owned).to_vec());
+        assert_eq!(table(&["KEY", "N"], &rows), "KEY     N\n設定値  1\ne\u{301}       2\n");
     }
 
     #[test]
