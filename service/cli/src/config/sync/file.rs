@@ -37,31 +37,11 @@ impl FileFormat {
             Self::Env => env(snapshot),
         }
     }
-
-    /// Returns a warning if the file has variables that it would lose with its last nested key.
-    pub(super) fn deprecation(self, snapshot: &ConfigSnapshot) -> Option<String> {
-        let has_aliases = matches!(self, Self::Env) && snapshot.items.keys().any(|name| name.contains('/'));
-        let name = snapshot
-            .items
-            .keys()
-            .find(|name| has_aliases && !name.contains('/') && name.to_uppercase() != **name)?;
-        Some(format!(
-            "keys such as {name:?} are also written in upper case, but only while another key has a `/`; this is deprecated, so \
-             name them as the program reads them"
-        ))
-    }
 }
 
 fn env(snapshot: &ConfigSnapshot) -> Result<String, String> {
     // Names that came from a `.env` file keep their case.
-    let is_flat = |name: &str| !name.contains('/');
-    let mut variables = exec::variables(source::files(snapshot), is_flat)?;
-    if !snapshot.items.keys().all(|name| is_flat(name)) {
-        // Programs that were written for version 0.2.0 expect all names of such a file in upper case.
-        for (name, value) in variables.clone() {
-            variables.entry(name.to_uppercase()).or_insert(value);
-        }
-    }
+    let variables = exec::variables(source::files(snapshot), |name| !name.contains('/'))?;
     let items: Vec<_> =
         variables.into_iter().map(|(name, value)| value::new_item(name, value, None)).collect();
     let mut warnings = Vec::new();

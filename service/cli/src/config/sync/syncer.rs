@@ -224,7 +224,6 @@ impl<'a> Syncer<'a> {
         let check = async |new: &Path| self.check(new, snapshot).await;
         let mut published = self.mirror.publish(snapshot.revision, &files, mode_of, check).await?;
         published.warnings.extend(source::warnings(self.prefixes, snapshot));
-        published.warnings.extend(self.args.format.and_then(|format| format.deprecation(snapshot)));
         self.warn(published.warnings);
         self.taken = published.taken;
         let is_first = !std::mem::replace(&mut self.has_synced, true);

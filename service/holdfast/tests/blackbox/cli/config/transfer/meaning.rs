@@ -79,9 +79,6 @@ async fn secret_files_are_private_and_a_new_key_renames_no_variable() -> Result<
     shell.text(&config(&format!("sync app/ prod/ {root}/layers --once")))?;
     shell.text(&config(&format!("export app/ prod/ --format dir --to {root}/export")))?;
     assert_eq!([mode("layers/db/password")?, mode("export/db/password")?], [0o600; 2]);
-    ensure!(
-        warnings(&shell, &format!("sync app/ {root}/env --once --file .env"), "")?.contains("deprecated")
-    );
     shell.text(&config("release create app/ prod/"))?;
     ensure!(shell.text(&config("secret list"))?.contains("prod/db/password"));
     shell.text(&config("release rollout prod/"))?;
@@ -91,10 +88,7 @@ async fn secret_files_are_private_and_a_new_key_renames_no_variable() -> Result<
     cluster.node_mut(0).stop().await?;
     sync("one --file a.env")?;
     assert_eq!(mode("one/a.env")?, 0o600);
-    assert_eq!(
-        fs::read_to_string(scratch.path().join("one/a.env"))?,
-        "DB_PASSWORD=s\nHTTP_PROXY=p\nhttp_proxy=p\n"
-    );
+    assert_eq!(fs::read_to_string(scratch.path().join("one/a.env"))?, "DB_PASSWORD=s\nhttp_proxy=p\n");
     Ok(())
 }
 
