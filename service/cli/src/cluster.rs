@@ -150,7 +150,7 @@ enum Command {
     /// reaches the level of the previous release by itself.
     #[command(after_help = "Examples:
   holdfast cluster raise-level
-  holdfast cluster raise-level 2")]
+  holdfast cluster raise-level 7")]
     RaiseLevel {
         /// New cluster level [default: the highest that a member supports]
         #[arg(value_name = "LEVEL", value_parser = clap::value_parser!(u32).range(1..))]
@@ -279,7 +279,7 @@ async fn bootstrap(cluster: &ClusterClient, cluster_id: Option<String>, output: 
 struct StatusOutput {
     #[serde(flatten)]
     view: ClusterView,
-    /// Absent if the node does not report levels, as one of the first release does not.
+    /// Absent if the node does not report them.
     #[serde(skip_serializing_if = "Option::is_none")]
     levels: Option<LevelView>,
     /// Absent in mode `open`.
@@ -589,18 +589,13 @@ async fn raise_level(cluster: &ClusterClient, level: Option<u32>, output: Format
     };
     let what = format!("raise the cluster level to {level}");
     let raised = cluster.client().raise_cluster_level(level).await.map_err(|error| {
-        let why = if let ClientError::Problem(problem) = &error
-            && error.code() == Some(ErrorCode::NotCaughtUp)
-        {
-            problem.detail.as_str()
-        } else if error.code() == Some(ErrorCode::RouteNotFound) {
-            "the node or its leader runs the first release, which supports only level 1"
-        } else {
+        let ClientError::Problem(problem) = &error else { return cluster.failed(&what, &error) };
+        if problem.code() != ErrorCode::NotCaughtUp {
             return cluster.failed(&what, &error);
-        };
+        }
         let advice =
             "upgrade, start or remove the members that lack the level; `holdfast cluster status` shows them";
-        cluster.refused(ExitReason::Conflict, &what, why, advice)
+        cluster.refused(ExitReason::Conflict, &what, &problem.detail, advice)
     })?;
     output::result(output, &raised.value, |raised| {
         output::line(&format!("the cluster level is {}", raised.level))

@@ -35,8 +35,7 @@ pub(crate) async fn ask(loss: &str) -> Result<(), Fatal> {
     tokio::task::spawn_blocking(move || confirm(&statement)).await.unwrap_or_else(|_| Err(not_confirmed()))
 }
 
-/// Names a risk that earlier versions took without a word. On a terminal, it fails unless the answer is yes. A script only gets a
-/// warning, so that it keeps working. Blocks.
+/// Names a risk. On a terminal, it fails unless the answer is yes. A script only gets a warning. Blocks.
 ///
 /// # Errors
 /// [`Fatal`] if the user declines.

@@ -4,7 +4,6 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
-use holdfast_api::ErrorCode;
 use holdfast_api::encryption::{EncryptionState, EncryptionView, MemberEncryptionView};
 use holdfast_api::terminal::printable;
 use holdfast_runtime::exit::{ExitReason, Fatal};
@@ -44,17 +43,7 @@ pub(crate) async fn run(cluster: &ClusterClient, args: EncryptionArgs, output: F
 }
 
 async fn fetch(cluster: &ClusterClient) -> Result<EncryptionView, Fatal> {
-    let view = cluster.client().cluster_encryption().await.map_err(|error| {
-        if error.code() != Some(ErrorCode::RouteNotFound) {
-            return cluster.failed(WHAT, &error);
-        }
-        cluster.refused(
-            ExitReason::Conflict,
-            WHAT,
-            "the node runs a version without encryption",
-            "upgrade all members",
-        )
-    })?;
+    let view = cluster.client().cluster_encryption().await.map_err(|error| cluster.failed(WHAT, &error))?;
     if view.value.members.is_empty() {
         let advice = "use the endpoint of a member, or run `holdfast cluster bootstrap`";
         return Err(cluster.refused(ExitReason::Conflict, WHAT, "the node is not in a cluster", advice));

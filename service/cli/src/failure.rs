@@ -5,6 +5,7 @@ use std::error::Error;
 use holdfast_api::client::{AttemptError, ClientError, InvalidRequest, TlsFault};
 use holdfast_api::terminal::printable;
 use holdfast_api::{Applied, ErrorCode, Problem, duration};
+use holdfast_runtime::error::root_cause;
 use holdfast_runtime::exit::ExitReason;
 
 /// Returns the help text that lists the exit codes of client commands.
@@ -150,11 +151,11 @@ pub fn describe(error: &ClientError) -> String {
             }
         }
         ClientError::Unreachable { attempts, last } if last.tls_fault().is_some() => {
-            let cause = printable(&root_cause(last).unwrap_or_default());
+            let cause = printable(&cause_of(last).unwrap_or_default());
             text = format!("{} (after {attempts} attempts: {cause})", describe_attempt(last));
         }
         ClientError::OutcomeUnknown { last, .. } | ClientError::Unreachable { last, .. } => {
-            text.push_str(&root_cause(last).map(|cause| format!(": {cause}")).unwrap_or_default());
+            text.push_str(&cause_of(last).map(|cause| format!(": {cause}")).unwrap_or_default());
         }
         ClientError::Protocol { .. } | ClientError::InvalidRequest(_) => {}
     }
@@ -171,7 +172,7 @@ pub(crate) fn describe_attempt(attempt: &AttemptError) -> String {
     if let Some(fault) = attempt.tls_fault() {
         return format!("cannot connect: {fault}");
     }
-    match (attempt, root_cause(attempt)) {
+    match (attempt, cause_of(attempt)) {
         (AttemptError::Connect(_), Some(cause)) => format!("cannot connect: {cause}"),
         (AttemptError::NoAnswer(_), Some(cause)) => format!("no response: {cause}"),
         _ => attempt.to_string(),
@@ -179,13 +180,9 @@ pub(crate) fn describe_attempt(attempt: &AttemptError) -> String {
 }
 
 /// Returns the root cause of a failed attempt, such as "Connection refused".
-fn root_cause(attempt: &AttemptError) -> Option<String> {
+fn cause_of(attempt: &AttemptError) -> Option<String> {
     // The attempt's own source is part of its message.
-    let mut cause = attempt.source()?.source()?;
-    while let Some(deeper) = cause.source() {
-        cause = deeper;
-    }
-    Some(cause.to_string())
+    Some(root_cause(attempt.source()?.source()?).to_string())
 }
 
 /// Lists the holders of the requested lock.
@@ -277,20 +274,8 @@ fn requires_tls(problem: &Problem) -> bool {
     cause(problem) == Some("tls-required")
 }
 
-/// Returns the cause of a problem. Nodes of earlier releases have it only in their text.
 pub(crate) fn cause(problem: &Problem) -> Option<&str> {
-    const EARLIER: [(ErrorCode, &str, &str); 5] = [
-        (ErrorCode::NamespaceNotEmpty, "ZooKeeper", "tree-write-refused"),
-        (ErrorCode::KeyNotFound, "no schema is", "schema-not-found"),
-        (ErrorCode::NotCaughtUp, "level", "level-unsupported"),
-        (ErrorCode::RevisionMismatch, "a value to erase", "value-in-release"),
-        (ErrorCode::Forbidden, "https://", "tls-required"),
-    ];
-    problem.cause.as_deref().or_else(|| {
-        let found =
-            EARLIER.iter().find(|(code, text, _)| problem.code() == *code && problem.detail.contains(text));
-        found.filter(|_| problem.missing.is_none()).map(|(.., cause)| *cause)
-    })
+    problem.cause.as_deref()
 }
 
 fn advice_on_tls(fault: TlsFault) -> &'static str {

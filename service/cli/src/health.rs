@@ -47,7 +47,6 @@ pub(crate) async fn run(cluster: &ClusterClient, format: Format) -> Result<(), F
     let standby = standby.and_then(|health| Some((&health.status.cluster, health.standby.as_ref()?)));
     let found = standby.map_or(found, |(view, standby)| standby_problems(view, standby));
     let (mut causes, mut warnings) = reported.as_ref().map(describe).unwrap_or_default();
-    // An older node lacks the route, and encrypts nothing.
     if let Ok(keys) = keys {
         encryption::judge(&keys.value, &mut causes, &mut warnings);
     }

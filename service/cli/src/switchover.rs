@@ -117,9 +117,6 @@ async fn warn_of_unseen_sessions(standby: &ClusterClient) {
 fn failed(standby: &ClusterClient, error: &ClientError) -> Fatal {
     const WHAT: &str = "switch over";
     match error {
-        _ if error.is_unsupported() => {
-            standby.refused(ExitReason::Conflict, WHAT, "the standby is older than 0.4.0", "upgrade it")
-        }
         ClientError::Problem(problem) if matches!(problem.status(), 409 | 412) => {
             let why = printable(&problem.detail).replace("; check `", "\n  check `");
             standby.refused(ExitReason::Conflict, WHAT, &why, "mend the cause, and repeat the command")
@@ -158,12 +155,8 @@ async fn checked_member(
         );
     }
     let Some(their_cluster) = theirs.cluster_id else { return Ok(member) };
-    let their_lineage = match member.client().succession().await {
-        Err(error) if error.is_unsupported() => {
-            return refused(ExitReason::Conflict, "it is older than 0.4.0", "upgrade it");
-        }
-        answer => answer.map_err(|error| member.failed(&what, &error))?.value,
-    };
+    let their_lineage =
+        member.client().succession().await.map_err(|error| member.failed(&what, &error))?.value;
     let lineage = successor.client().succession().await.map_err(|error| failed(successor, &error))?.value;
     let is_standby = their_lineage.standby;
     let has_replaced_it = lineage.predecessors.iter().any(|old| old.cluster_id == their_cluster);

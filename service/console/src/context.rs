@@ -73,7 +73,7 @@ impl Context {
         Ok(())
     }
 
-    /// Returns whether reads are stale for lack of a quorum, rather than because the leader is slow or of an older release.
+    /// Returns whether reads are stale for lack of a quorum, rather than because the leader is slow.
     pub(crate) fn lacks_quorum(&self) -> bool {
         self.is_stale && !self.service.unready_reasons().is_empty()
     }

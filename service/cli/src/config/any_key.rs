@@ -34,9 +34,7 @@ pub(super) async fn check_existing(key: &str, advice: &str, target: &ClientTarge
     let Err(error) = target.client().config_history(&target.namespace, key, &query).await else {
         return Ok(());
     };
-    // An older version does not know the parameter for such keys.
-    if matches!(error.code(), Some(ErrorCode::KeyNotFound | ErrorCode::InvalidName | ErrorCode::InvalidField))
-    {
+    if matches!(error.code(), Some(ErrorCode::KeyNotFound | ErrorCode::InvalidName)) {
         return Err(invalid);
     }
     Err(target.failed(&format!("read {}", describe_key(target, key)), &error))

@@ -143,10 +143,8 @@ pub(super) async fn check_trees(
     scope: &str,
     changes: &[(&str, Option<&ConfigItem>)],
 ) -> Result<(), Fatal> {
-    let schemas = match target.client().list_schemas(&target.namespace).await {
-        Err(error) if error.is_unsupported() => return Ok(()),
-        listed => listed.map_err(|error| target.failed("list the schemas", &error))?.value.items,
-    };
+    let schemas = target.client().list_schemas(&target.namespace).await;
+    let schemas = schemas.map_err(|error| target.failed("list the schemas", &error))?.value.items;
     for ConfigSchema { prefix, schema, .. } in schemas {
         if schema[VALUES_KEYWORD] != "tree"
             || !prefix.starts_with(scope)

@@ -63,10 +63,8 @@ pub(super) async fn run(command: Command, target: &ClientTarget) -> Result<(), F
 }
 
 pub(super) async fn list(target: &ClientTarget) -> Result<SecretPrefixes, Fatal> {
-    match target.client().secret_prefixes(&target.namespace).await {
-        Err(error) if error.is_unsupported() => Ok(SecretPrefixes::default()),
-        listed => Ok(listed.map_err(|error| target.failed("list the secret prefixes", &error))?.value),
-    }
+    let listed = target.client().secret_prefixes(&target.namespace).await;
+    Ok(listed.map_err(|error| target.failed("list the secret prefixes", &error))?.value)
 }
 
 /// Gives a prefix the marks of the one whose keys are copied to it.

@@ -1,7 +1,7 @@
 //! Masks the values under secret prefixes, until the URL asks for them.
 
 use holdfast_core::ConfigKey;
-use holdfast_node::service::{ListSecretPrefixes, ReadMode};
+use holdfast_node::service::ListSecretPrefixes;
 
 use super::value::{Contents, Diff};
 use crate::context::Context;
@@ -15,14 +15,7 @@ impl Masked {
         if context.get("reveal") == "1" {
             return Ok(Self(Vec::new()));
         }
-        // A local read also works under a leader of an earlier release.
-        let read =
-            context.service.read(&context.caller, ReadMode::Stale, ListSecretPrefixes(context.namespace()?));
-        let prefixes = match context.read(ListSecretPrefixes(context.namespace()?)).await {
-            Ok(prefixes) => prefixes,
-            Err(_) => Box::pin(read).await?.value,
-        };
-        Ok(Self(prefixes))
+        Ok(Self(context.read(ListSecretPrefixes(context.namespace()?)).await?))
     }
 
     /// Returns the URL of this page with its secrets, if it masks this key.

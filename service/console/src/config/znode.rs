@@ -2,17 +2,16 @@
 
 use holdfast_core::ConfigKey;
 use holdfast_core::znode::Acl;
-use holdfast_node::service::{GetZnode, ReadMode};
+use holdfast_node::service::GetZnode;
 
 use crate::context::Context;
 use crate::error::Result;
 
 /// Returns the names and values to show, as zkCli names them. Any other key has none.
 pub(super) async fn fields(context: &Context, key: &ConfigKey) -> Result<Vec<(&'static str, String)>> {
-    // A local read also works under a leader of an earlier release.
-    let read =
-        context.service.read(&context.caller, ReadMode::Stale, GetZnode(context.namespace()?, key.clone()));
-    let Some(znode) = read.await?.value else { return Ok(Vec::new()) };
+    let Some(znode) = context.read(GetZnode(context.namespace()?, key.clone())).await? else {
+        return Ok(Vec::new());
+    };
     let stat = znode.stat;
     let hex = |number: i64| format!("{number:#x}");
     let time = |ms| jiff::Timestamp::from_millisecond(ms).map(|time| time.to_string()).unwrap_or_default();

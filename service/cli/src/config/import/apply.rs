@@ -1,7 +1,7 @@
 //! Writes the steps of an import in as few revisions as the cluster allows.
 //!
-//! A small import is one transaction, which needs no cluster level and conflicts only with writes to its own
-//! keys. A larger one uses batches, and falls back to transactions on a cluster that has none.
+//! A small import is one transaction, which conflicts only with writes to its own keys. A larger one uses batches, and
+//! falls back to transactions if other clients keep writing under its prefix.
 
 use holdfast_api::client::{Client, ClientError, TxnOptions, WriteCondition, WriteOptions};
 use holdfast_api::config::{
@@ -102,15 +102,6 @@ impl ImportWriter<'_> {
                 }
                 Err(error) => error,
             };
-            let is_old = error.is_unsupported() || error.code() == Some(ErrorCode::NotCaughtUp);
-            if is_old && (uses_batches || !self.message.is_empty()) {
-                "the cluster is at level 1 and a member is older or down".clone_into(&mut reason);
-                if !std::mem::take(&mut self.message).is_empty() {
-                    output::warning(&format!("the message is not recorded, because {reason}"));
-                }
-                uses_batches = false;
-                continue;
-            }
             if uses_batches
                 && matches!(error.code(), Some(ErrorCode::RevisionMismatch | ErrorCode::RevisionCompacted))
             {

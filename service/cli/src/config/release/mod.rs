@@ -264,15 +264,10 @@ async fn warn_of_contents(target: &ClientTarget, prefix: &str, name: &str) {
 async fn warn_of_weak_rollout(target: &ClientTarget, request: &RolloutRequest) {
     let Ok(status) = status::read(target, &request.prefix).await else { return };
     let expects_test = request.pause_ms.is_some_and(|ms| ms > 0) || !status.consumers.is_empty();
-    match &status.history[..] {
-        [] => output::warning(
-            "a member is older or down, so this rollout may miss a failure, and keeps no history; do not replace the consumers \
-             during a step with a share",
-        ),
-        [_] if status.rollout.is_none() && expects_test => output::warning(
+    if status.history.len() == 1 && status.rollout.is_none() && expects_test {
+        output::warning(
             "a first release is current at once, without a pause or a health check, unless its rollout has a --step",
-        ),
-        _ => {}
+        );
     }
 }
 

@@ -57,11 +57,7 @@ async fn get(url: reqwest::Url) -> Result<(), String> {
         Ok(response) if response.status().as_u16() < 400 => Ok(()),
         Ok(response) => Err(format!("GET {path}: {}", response.status())),
         Err(error) => {
-            let error = error.without_url();
-            let cause =
-                std::iter::successors(Some(&error as &dyn std::error::Error), |error| (*error).source())
-                    .last();
-            Err(format!("GET {path}: {}", cause.unwrap_or(&error)))
+            Err(format!("GET {path}: {}", holdfast_runtime::error::root_cause(&error.without_url())))
         }
     }
 }

@@ -32,7 +32,7 @@ impl KnownSecrets {
         let prefixes =
             match target.client().with_deadline(READ_TIME).stale_secret_prefixes(&target.namespace).await {
                 Ok(listed) => listed.value,
-                Err(error) if self.is_known || error.is_unsupported() => return Ok(()),
+                Err(_) if self.is_known => return Ok(()),
                 Err(error) => return Err(format!("cannot list the secret prefixes: {error}")),
             };
         if let Some(copy) = self.copy.as_ref().filter(|_| prefixes != self.prefixes) {

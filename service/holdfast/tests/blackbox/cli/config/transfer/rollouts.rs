@@ -174,14 +174,9 @@ async fn a_command_that_a_shutdown_reaches_first_withdraws_no_release() -> Resul
     Ok(())
 }
 
-/// The node is the release in `HOLDFAST_RELEASE_DIR`, or else this build.
 #[tokio::test]
-async fn health_is_checked_on_a_node_of_any_version() -> Result<()> {
-    let binary = match std::env::var_os("HOLDFAST_RELEASE_DIR") {
-        Some(dir) => Binary::at(std::path::Path::new(&dir).join("debug/holdfast"))?,
-        None => Binary::locate()?,
-    };
-    let cluster = Cluster::start_binary(&binary, 1, &NodeOptions::default()).await?;
+async fn a_release_that_fails_its_health_check_is_withdrawn_and_not_cached() -> Result<()> {
+    let cluster = Cluster::start_with(1, &NodeOptions::default()).await?;
     let shell = Shell::at(&cluster.endpoints())?;
     let scratch = Scratch::new()?;
     let [folder, log, cache] = ["conf", "log", "cache"].map(|name| scratch.path().join(name));
