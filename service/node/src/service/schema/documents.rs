@@ -9,9 +9,11 @@ use toml::de::{DeTable, DeValue};
 /// Returns the documents in a value, unless its media type is JSON or says nothing about its syntax.
 pub(super) fn parse(value: &[u8], media_type: &str) -> Result<Option<Vec<Value>>, String> {
     check_syntax(media_type, value).map_err(|why| format!("value is {why}"))?;
-    let text = String::from_utf8_lossy(value);
+    let text =
+        || holdfast_api::text::read(value, u64::MAX).map_err(|error| format!("value is not text: {error}"));
     Ok(match Syntax::of(media_type) {
         Some(Syntax::Yaml) => {
+            let text = text()?;
             let documents = serde_yaml::Deserializer::from_str(&text).map(|document| {
                 let mut document = serde_yaml::Value::deserialize(document).ok()?;
                 document.apply_merge().ok()?;
@@ -23,11 +25,17 @@ pub(super) fn parse(value: &[u8], media_type: &str) -> Result<Option<Vec<Value>>
             documents.retain(|document| !document.is_null());
             Some(documents)
         }
-        Some(Syntax::Toml) => DeTable::parse(&text)
-            .ok()
-            .map(|table| vec![of_toml(&DeValue::Table(table.into_inner()), "", &text)]),
+        Some(Syntax::Toml) => {
+            let text = text()?;
+            DeTable::parse(&text)
+                .ok()
+                .map(|table| vec![of_toml(&DeValue::Table(table.into_inner()), "", &text)])
+        }
         Some(Syntax::Json) => None,
-        None => parameter(media_type, "scalar").and_then(Syntax::of).map(|_| vec![unquoted(&text)]),
+        None => {
+            let is_unquoted = parameter(media_type, "scalar").and_then(Syntax::of).is_some();
+            std::str::from_utf8(value).ok().filter(|_| is_unquoted).map(|text| vec![unquoted(text)])
+        }
     })
 }
 

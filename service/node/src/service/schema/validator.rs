@@ -193,6 +193,19 @@ mod tests {
     }
 
     #[test]
+    fn a_document_is_validated_in_the_encoding_in_which_its_syntax_is_checked() {
+        let schema = json!({"x-holdfast-values": "parsed", "properties": {"port": {"type": "integer"}}});
+        for (text, content_type) in [("port: ?\n", "application/yaml"), ("port = ?\n", "application/toml")] {
+            for (port, pointer) in [("1", "ok"), ("true", "/port: ")] {
+                let marked = format!("\u{feff}{}", text.replace('?', port));
+                let wide = Vec::from_iter(marked.encode_utf16().flat_map(u16::to_le_bytes));
+                let found = check(&schema, &wide, content_type);
+                assert!(found.starts_with(pointer), "{marked:?}: {found}");
+            }
+        }
+    }
+
+    #[test]
     fn plain_text_is_validated_as_json_or_as_a_string() {
         let port = json!({"type": "integer", "maximum": 65535});
         let name = json!({"type": "string", "maxLength": 9});
