@@ -1,10 +1,10 @@
 //! Access to the API server: the client, the classification of its errors, and the discovery of optional
 //! APIs.
 
-use std::error::Error;
 use std::time::{Duration, Instant};
 
 use holdfast_crds::cluster::PlatformStatus;
+use holdfast_runtime::error::root_cause;
 use jiff::Timestamp;
 use kube::Config;
 use kube::api::{ApiResource, PatchParams, PostParams};
@@ -72,16 +72,7 @@ pub(crate) fn describe_error(error: &kube::Error) -> String {
         return status.message.clone();
     }
     // This variant displays only as "client error (Connect)".
-    if matches!(error, kube::Error::Service(_)) { root_cause(error) } else { error.to_string() }
-}
-
-/// Returns the innermost cause of an error, such as "Connection refused".
-pub(crate) fn root_cause(error: &dyn Error) -> String {
-    let mut cause = error;
-    while let Some(deeper) = cause.source() {
-        cause = deeper;
-    }
-    cause.to_string()
+    if matches!(error, kube::Error::Service(_)) { root_cause(error).to_string() } else { error.to_string() }
 }
 
 /// Whether the request was forbidden.

@@ -5,9 +5,10 @@ use std::error::Error;
 use holdfast_api::client::{AttemptError, ClientError};
 use holdfast_api::{Applied, ErrorCode};
 use holdfast_crds::names;
+use holdfast_runtime::error::root_cause;
 
 use crate::exit::ExitReason;
-use crate::kubernetes::{describe_error, root_cause};
+use crate::kubernetes::describe_error;
 
 /// The failure of a command.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -129,7 +130,7 @@ fn why_hint(cluster: &str) -> String {
 /// Returns the root cause of a failed attempt, such as "Connection refused". Skips the direct source, which
 /// the attempt's message includes.
 fn cause_of(attempt: &AttemptError) -> Option<String> {
-    Some(root_cause(attempt.source()?.source()?))
+    Some(root_cause(attempt.source()?.source()?).to_string())
 }
 
 #[cfg(test)]

@@ -9,6 +9,7 @@ use holdfast_api::client::{AttemptError, Client, ClientError};
 use holdfast_api::terminal::printable;
 use holdfast_crds::access::trust_config_map;
 use holdfast_crds::{HoldfastCluster, names};
+use holdfast_runtime::error::root_cause;
 use k8s_openapi::api::core::v1::{ConfigMap, Pod, Secret};
 use kube::api::ListParams;
 use kube::config::{KubeConfigOptions, Kubeconfig, KubeconfigError};
@@ -16,7 +17,7 @@ use kube::{Api, Config, ResourceExt};
 use parking_lot::Mutex;
 
 use crate::exit::ExitReason;
-use crate::kubernetes::{self, is_forbidden, root_cause};
+use crate::kubernetes::{self, is_forbidden};
 use crate::members::{self, API_PORT, Members};
 use crate::plugin::command_line::Globals;
 use crate::plugin::error::PluginError;
@@ -267,7 +268,7 @@ impl UnreportedPods {
     fn warning(&self, endpoint: &str, error: &AttemptError) -> Option<String> {
         let address = endpoint.split_once("://").map_or(endpoint, |(_, address)| address);
         let pod = self.0.lock().remove(address)?;
-        Some(format!("pod {pod}: {}; retrying", printable(&root_cause(error))))
+        Some(format!("pod {pod}: {}; retrying", printable(&root_cause(error).to_string())))
     }
 }
 

@@ -7,6 +7,7 @@ use std::error::Error;
 use std::iter::successors;
 
 use holdfast_api::terminal::printable;
+use holdfast_runtime::error::root_cause;
 use holdfast_runtime::exit::{ExitReason, Fatal};
 use object_store::client::HttpError;
 
@@ -34,7 +35,7 @@ pub(crate) fn store_error(error: &object_store::Error) -> Fatal {
 
 /// Returns the HTTP status, if there was a response, and the root cause.
 pub(crate) fn cause(error: &object_store::Error) -> (Option<u16>, String) {
-    let root = chain(error).last().map(ToString::to_string).unwrap_or_default();
+    let root = root_cause(error).to_string();
     // The client's error type is private, so its text is the only source of the status.
     let response = root.split_once("status code: ").map(|(_, response)| response);
     let status = response.and_then(|response| response.get(..3)?.parse().ok());

@@ -1,7 +1,6 @@
 //! Fetches documents over HTTPS, from the Kubernetes API server or from an OIDC issuer. Redirects and proxies are not used.
 
 use std::collections::BTreeSet;
-use std::error::Error;
 use std::fs::File;
 use std::path::Path;
 use std::time::Duration;
@@ -9,6 +8,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use holdfast_api::text;
 use holdfast_core::access::{Issuer, KeySet, SigningKey};
+use holdfast_runtime::error::root_cause;
 use holdfast_runtime::pki;
 use reqwest::header::{ACCEPT, AUTHORIZATION, HeaderMap, HeaderValue};
 use reqwest::{Client, Response, StatusCode, Url};
@@ -317,7 +317,5 @@ async fn get(client: &Client, url: &str) -> Result<Response, FetchError> {
 }
 
 fn unreachable(what: &str, error: reqwest::Error) -> FetchError {
-    let error = error.without_url();
-    let cause = std::iter::successors(Some(&error as &dyn Error), |error| (*error).source()).last();
-    FetchError { message: format!("{what}: {}", cause.unwrap_or(&error)), is_down: true }
+    FetchError { message: format!("{what}: {}", root_cause(&error.without_url())), is_down: true }
 }

@@ -6,6 +6,7 @@ use std::fmt::Display;
 use holdfast_api::client::ClientError;
 use holdfast_api::terminal::printable;
 use holdfast_raft::supported_level;
+use holdfast_runtime::error::root_cause;
 
 /// A reason, as the status reports it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -45,8 +46,7 @@ impl Problem {
 
     pub(super) fn of_transfer(error: &(dyn Error + 'static)) -> Self {
         // The root cause names a refused connection or a bad certificate.
-        let root = std::iter::successors(error.source(), |cause| (*cause).source()).last();
-        let root = root.map(ToString::to_string).filter(|root| !error.to_string().contains(root));
+        let root = Some(root_cause(error).to_string()).filter(|root| !error.to_string().contains(root));
         Self::new(
             "unreachable",
             format_args!("{error}{}", root.map(|root| format!(": {root}")).unwrap_or_default()),
