@@ -16,8 +16,6 @@ const KIND: &str = "config key";
 const ESCAPE_RULE: &str = "the escape character U+001A must be followed by two hex digits";
 
 /// The key of a config item. Keys sort by their bytes.
-///
-/// A key that is not a [path](Self::is_path) needs cluster level 3.
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub struct ConfigKey {
     text: smol_str::SmolStr,
@@ -82,12 +80,6 @@ impl ConfigKey {
     pub fn has_prefix(&self, prefix: &str) -> bool {
         self.as_bytes().starts_with(prefix.as_bytes())
     }
-
-    /// Returns whether [`Self::new`] accepts it.
-    #[must_use]
-    pub fn is_path(&self) -> bool {
-        validate_key(KIND, &self.text).is_ok()
-    }
 }
 
 fn escaped(bytes: &[u8]) -> String {
@@ -151,7 +143,7 @@ impl TryFrom<String> for ConfigKey {
     }
 }
 
-/// Postcard encodes bytes like text, so a path has the encoding of the first release.
+/// Postcard encodes bytes like text, so it also reads the keys that were stored as text.
 impl Serialize for ConfigKey {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         if serializer.is_human_readable() {
@@ -222,7 +214,7 @@ mod tests {
     #[test]
     fn only_invalid_utf8_and_the_escape_character_are_escaped() {
         let key = ConfigKey::from_bytes(b"/\xc3\xa4\x00\xff\x1a").unwrap();
-        assert_eq!((key.as_str(), key.is_path()), ("/ä\0\u{1a}ff\u{1a}1a", false));
+        assert_eq!(key.as_str(), "/ä\0\u{1a}ff\u{1a}1a");
         assert_eq!(ConfigKey::from_text("\u{1a}61"), ConfigKey::new("a"));
         for bad in ["", "\u{1a}", "\u{1a}f", "\u{1a}+f", "\u{1a}fä", &"k".repeat(4_097)] {
             assert!(ConfigKey::from_text(bad).is_err(), "{bad:?}");

@@ -69,7 +69,7 @@ pub const COMPACT_ROWS_MAX: u64 = 10_000;
 pub const TRIM_VERSIONS_MAX: u64 = 2_000;
 /// The size at which it takes no further version, key or idempotency record.
 pub const TRIM_BYTES_MAX: u64 = 16 << 20;
-/// Rows of the history that one entry converts to the layout of cluster level 5.
+/// Rows of the history that one entry converts to the version log.
 pub const CONVERT_ROWS_MAX: u64 = 512;
 /// Their size.
 pub const CONVERT_BYTES_MAX: usize = 1 << 20;
@@ -236,7 +236,7 @@ pub const SECRET_PREFIXES_MAX: usize = 256;
 pub const ZOOKEEPER_FRAME_BYTES_MAX: usize = 16 << 20;
 /// Its default, which is that of ZooKeeper. The Java client cannot read a larger znode unless it is configured to.
 pub const ZOOKEEPER_FRAME_BYTES_DEFAULT: usize = 1_048_575;
-/// The log entry of such a request, from cluster level 5 on.
+/// The log entry of such a request.
 pub const TREE_ENTRY_BYTES_MAX: usize = 17 << 20;
 /// The operations of one multi, and the znodes of one step of an import.
 pub const ZNODE_OPS_MAX: usize = 10_000;

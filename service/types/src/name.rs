@@ -41,9 +41,7 @@ const SEGMENT_RULE: &str =
 /// The rule of a namespace name.
 const LABEL_RULE: &str = "a namespace must be a DNS label: up to 63 characters from a-z, 0-9 and '-', \
                           starting and ending with a letter or digit";
-/// The rule of a lock or election name below cluster level 5. Apply can store this text.
-const LOCK_RULE: &str =
-    "a name's '/'-separated segments must not be empty, '.' or '..', or contain control characters";
+/// The rule of a lock or election name.
 const LOCK_TEXT_RULE: &str = "a name must not be '.' or '..', or contain control characters";
 const LOCK_START_RULE: &str = "a name must not be '#', or start with a space, '!' or '\"'";
 /// The rule of a config key.
@@ -146,29 +144,6 @@ pub const ELECTION_MARK: char = '!';
 const LOCK_SETS: &str = "#";
 
 impl LockName {
-    /// A lock name whose segments are like ids. Any other needs cluster level 4.
-    pub fn plain(text: String) -> Result<Self, InvalidName> {
-        validate_path_of_segments("lock name", &text).map(|()| Self(text.into()))
-    }
-
-    /// A lock name that is a relative path. Any other, such as a URL, needs cluster level 5.
-    pub fn path(text: String) -> Result<Self, InvalidName> {
-        validate_lock_path("lock name", &text).map(|()| Self(text.into()))
-    }
-
-    /// Returns whether cluster level 4 accepts it.
-    #[must_use]
-    pub fn is_path(&self) -> bool {
-        validate_key("lock name", self.as_election().unwrap_or(&self.0)).is_ok()
-    }
-
-    /// Returns whether every cluster level accepts it.
-    #[must_use]
-    pub fn is_plain(&self) -> bool {
-        self.is_lock_sets()
-            || validate_path_of_segments("lock name", self.as_election().unwrap_or(&self.0)).is_ok()
-    }
-
     /// Returns whether a name can start with this text. The lowest characters are left to the state machine.
     #[must_use]
     pub fn can_start_with(text: &str) -> bool {
@@ -327,19 +302,14 @@ fn validate_label(kind: &'static str, text: &str) -> Result<(), InvalidName> {
 
 pub fn validate_segment(kind: &'static str, text: &str) -> Result<(), InvalidName> {
     check_length(kind, text, limits::ID_BYTES_MAX)?;
-    check_segment(kind, text, 0)
-}
-
-fn check_segment(kind: &'static str, segment: &str, offset: usize) -> Result<(), InvalidName> {
-    let malformed = |at: usize| InvalidName::Malformed { kind, at: offset + at, rule: SEGMENT_RULE };
-    if !segment.starts_with(|first: char| first.is_ascii_alphanumeric()) {
+    let malformed = |at: usize| InvalidName::Malformed { kind, at, rule: SEGMENT_RULE };
+    if !text.starts_with(|first: char| first.is_ascii_alphanumeric()) {
         return Err(malformed(0));
     }
     // Ids are random, so a branch for each class of characters would often be mispredicted.
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() | matches!(byte, b'.' | b'_' | b':' | b'-');
-    if segment.len() > limits::ID_BYTES_MAX || !segment.bytes().fold(true, |all, byte| all & is_allowed(byte))
-    {
-        let valid = segment.bytes().take_while(|byte| is_allowed(*byte)).count();
+    if text.len() > limits::ID_BYTES_MAX || !text.bytes().fold(true, |all, byte| all & is_allowed(byte)) {
+        let valid = text.bytes().take_while(|byte| is_allowed(*byte)).count();
         return Err(malformed(valid.min(limits::ID_BYTES_MAX)));
     }
     Ok(())
@@ -354,24 +324,6 @@ fn validate_lock(kind: &'static str, text: &str) -> Result<(), InvalidName> {
     }
     if text == LOCK_SETS || !LockName::can_start_with(text) {
         return Err(InvalidName::Malformed { kind, at: 0, rule: LOCK_START_RULE });
-    }
-    Ok(())
-}
-
-fn validate_lock_path(kind: &'static str, text: &str) -> Result<(), InvalidName> {
-    check_length(kind, text, limits::LOCK_NAME_BYTES_MAX)?;
-    if let Err(InvalidName::Malformed { at, .. }) = validate_key(kind, text) {
-        return Err(InvalidName::Malformed { kind, at, rule: LOCK_RULE });
-    }
-    validate_lock(kind, text)
-}
-
-fn validate_path_of_segments(kind: &'static str, text: &str) -> Result<(), InvalidName> {
-    check_length(kind, text, limits::LOCK_NAME_BYTES_MAX)?;
-    let mut offset = 0;
-    for segment in text.split('/') {
-        check_segment(kind, segment, offset)?;
-        offset += segment.len() + 1;
     }
     Ok(())
 }
@@ -408,7 +360,6 @@ mod tests {
     fn one_byte_more_is_refused() {
         assert!(matches!(NamespaceName::new("a".repeat(64)), Err(InvalidName::TooLong { bytes: 64, .. })));
         assert!(matches!(ClaimId::new("a".repeat(129)), Err(InvalidName::TooLong { bytes: 129, .. })));
-        assert!(matches!(LockName::plain("a".repeat(129)), Err(InvalidName::Malformed { at: 128, .. })));
         assert!(matches!(ConfigKey::new("k".repeat(1025)), Err(InvalidName::TooLong { .. })));
     }
 
@@ -440,8 +391,6 @@ mod tests {
         };
         assert_eq!(at(NamespaceName::new("a-").unwrap_err()), 1);
         assert_eq!(at(NamespaceName::new("A").unwrap_err()), 0);
-        assert_eq!(at(LockName::path("a//b".to_owned()).unwrap_err()), 2);
-        assert_eq!(at(LockName::path("a/..".to_owned()).unwrap_err()), 2);
         assert_eq!(at(LockName::new("a/\n").unwrap_err()), 2);
         assert_eq!(at(LockName::new("..").unwrap_err()), 0);
         assert_eq!(at(ConfigKey::new("a/../b").unwrap_err()), 2);

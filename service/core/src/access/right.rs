@@ -157,32 +157,16 @@ impl Rule {
         let checked = match resource {
             Resource::Keys if self.names_any_key() => Ok(()),
             Resource::Keys => self.check_name(ConfigKey::new),
-            Resource::Locks | Resource::Elections if self.error_below_level_5().is_some() => Ok(()),
-            Resource::Locks | Resource::Elections => self.check_name(LockName::path),
+            Resource::Locks | Resource::Elections => self.check_name(LockName::new),
         };
         checked.map_err(|error| InvalidAccess(format!("rule `{self}`: {error}")))
     }
 
     /// Returns whether it matches only keys that are not paths, such as those under `/registry/`.
-    pub(crate) fn names_any_key(&self) -> bool {
+    fn names_any_key(&self) -> bool {
         self.resource == Resource::Keys
             && self.check_name(ConfigKey::new).is_err()
             && self.check_name(ConfigKey::from_text).is_ok()
-    }
-
-    /// Returns whether it publishes, or matches only locks whose names are not plain.
-    pub(crate) fn needs_level_4(&self) -> bool {
-        self.verb == Verb::Publish
-            || (self.resource != Resource::Keys
-                && self.check_name(LockName::plain).is_err()
-                && self.check_name(LockName::new).is_ok())
-    }
-
-    /// If it matches only locks whose names are not paths, returns the error that apply gives below cluster level 5.
-    pub(crate) fn error_below_level_5(&self) -> Option<InvalidAccess> {
-        let names_locks = self.resource != Resource::Keys && self.check_name(LockName::new).is_ok();
-        let error = self.check_name(LockName::path).err().filter(|_| names_locks)?;
-        Some(InvalidAccess(format!("rule `{self}`: {error}")))
     }
 
     fn check_name<N>(&self, new: fn(String) -> Result<N, InvalidName>) -> Result<(), InvalidName> {

@@ -84,7 +84,7 @@ pub enum Command {
     RollbackConfig(RollbackConfig),
     /// Evaluates conditions and atomically runs one of two lists of operations.
     Txn(Txn),
-    /// Deletes one bounded batch of superseded versions.
+    /// Deletes one bounded batch of the changes that can no longer be watched.
     Compact(Compact),
     /// Acquires several locks atomically or queues for all of them. Idempotent by claim id.
     AcquireSet(AcquireSet),
@@ -115,11 +115,11 @@ pub enum Command {
     Etcd(EtcdCommand),
     /// Changes the history, or its retention.
     History(HistoryCommand),
-    /// Sets the minimum hold of a held claim. Below cluster level 5, that is only a lock delay.
+    /// Sets the minimum hold of a held claim.
     HoldLock { claim: ClaimRef, min_hold_ms: u64 },
     /// A command of the ZooKeeper API.
     Tree(TreeCommand),
-    /// A command for locks that needs cluster level 5.
+    /// A command for holds, downgrades or lost sessions.
     Lock(LockCommand),
     /// Makes the members encrypt their files with this key. It takes no revision, and changes the result of no read.
     SetEncryptionKey { fingerprint: KeyFingerprint },
@@ -136,7 +136,7 @@ pub enum Command {
     Succession(crate::domain::SuccessionCommand),
 }
 
-/// The parts of a config write that need cluster level 2.
+/// The message of a config write, and the proof of its validation.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Annotation {
     /// The message for the history; may be empty.
@@ -546,7 +546,7 @@ impl Comparison {
     }
 }
 
-/// The limits of one compaction batch, which the leader derives from the settings and its clock.
+/// The limits of one compaction batch. Those of versions apply only to log entries below level 4.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Compact {
     /// Versions beyond the per-key count are deleted if they were superseded before this time.

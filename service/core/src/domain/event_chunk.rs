@@ -1,4 +1,4 @@
-//! From cluster level 5 on, the event log has one row for several revisions. A lock cycle would otherwise write two rows for its
+//! The event log has one row for several revisions. A lock cycle would otherwise write two rows for its
 //! events, and delete two.
 //!
 //! A row is deleted with its last event. Until then it keeps those that were dropped, and readers skip them.

@@ -5,10 +5,11 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::domain::earlier;
 use crate::domain::entry::Entry;
 use crate::domain::low_water_marks::Index;
 use crate::domain::tables::key::{KeyRange, KeyReader};
-use crate::domain::{Change, Fault, Level, Table, Tables, event_chunk, tables::key, tables::record};
+use crate::domain::{Change, Fault, Table, Tables, event_chunk, tables::key, tables::record};
 use crate::limits::DROPPED_PER_ENTRY_MAX;
 use crate::{LogTime, Revision};
 
@@ -52,7 +53,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         }
         self.meta.counters.events += count as u64;
         self.oldest.event = self.oldest.event.min(time);
-        if self.meta.level >= Level::HOLDS {
+        if !earlier::writes_single_events(self.meta.level) {
             return self.append_to_chunks();
         }
         let mut ordinal = 0;

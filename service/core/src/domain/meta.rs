@@ -14,8 +14,7 @@ pub struct Meta {
     pub revision: Revision,
     /// The replicated clock. It never goes back.
     pub time: LogTime,
-    /// The compacted revision of all namespaces; from cluster level 4 on, each can have a higher one.
-    /// Config below it may be incomplete,
+    /// The compacted revision of all namespaces; each can have a higher one. Config below it may be incomplete,
     /// and changes up to it cannot be watched.
     pub compacted_revision: Revision,
     /// No config change row is older than this revision. Invariant: at most the compacted revision.
@@ -66,11 +65,6 @@ pub struct Counters {
 }
 
 impl Meta {
-    /// Returns whether new versions go to the version log.
-    pub(crate) fn has_version_log(&self) -> bool {
-        self.level >= Level::HOLDS
-    }
-
     /// Returns whether the store is bootstrapped.
     #[must_use]
     pub const fn is_founded(&self) -> bool {

@@ -20,6 +20,7 @@ mod settings;
 pub mod invariants;
 
 mod apply_batch;
+mod earlier;
 mod entry;
 mod low_water_marks;
 mod machine;
@@ -68,7 +69,7 @@ pub use key_write::{KEY_ROWS_MAX, WriteCost};
 pub use keys::note::ChangeNote;
 pub use keys::prefix::{BatchLimit, BatchOutcome, BatchValue, RollbackPrefix, WriteBatch};
 pub use keys::schema::{Schema, SchemaRevisions, SetSchema, WrittenValue};
-pub use level::{FLOOR, LEVEL, Level, RELEASED_LEVEL};
+pub use level::{FLOOR, LEVEL, Level};
 pub use locks::command::{LockCommand, Maintenance};
 pub use locks::hold::{Hold, HoldKind};
 pub use machine::Machine;

@@ -71,7 +71,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         let Some(namespace) = self.namespace(name)? else {
             return Ok(Err(Rejection::NamespaceNotFound));
         };
-        let has_releases = self.has_history_tables() && !self.view().released_prefixes(name)?.is_empty();
+        let has_releases = !self.view().released_prefixes(name)?.is_empty();
         if !namespace.is_empty() || has_releases || *name == NamespaceName::default_namespace() {
             return Ok(Err(Rejection::NamespaceNotEmpty));
         }
@@ -79,13 +79,9 @@ impl<T: Tables> Entry<'_, '_, T> {
         self.rows.delete(Table::Namespace, key::namespace(name));
         self.forget_namespace_bytes(name);
         self.forget_schemas(name)?;
-        if self.has_etcd_tables() {
-            self.rows.delete(Table::EtcdFloor, key::namespace(name));
-        }
-        if self.has_history_tables() {
-            self.set_retention(Some(name), None)?;
-            self.forget_secrets(name)?;
-        }
+        self.rows.delete(Table::EtcdFloor, key::namespace(name));
+        self.set_retention(Some(name), None)?;
+        self.forget_secrets(name)?;
         self.meta.counters.namespaces -= 1;
         self.emit(revision, Change::NamespaceDeleted { name: name.clone() });
         Ok(Ok(Success::NamespaceDeleted))

@@ -22,7 +22,7 @@ use crate::domain::entry::Entry;
 use crate::domain::sessions::session::Session;
 use crate::domain::tables::key::{KeyRange, KeyReader};
 use crate::domain::{
-    Contact, EndReason, Fault, OperatingState, Predecessor, Replacement, Table, Tables, tables::key,
+    Contact, EndReason, FLOOR, Fault, OperatingState, Predecessor, Replacement, Table, Tables, tables::key,
     tables::record,
 };
 use crate::limits::{EXPIRE_OWNED_MAX, EXPIRE_SESSIONS_MAX, PAGE_ROWS_MAX};
@@ -87,6 +87,8 @@ impl<T: Tables> Batch<'_, T> {
             "the restored revision is lower than the backup's revision"
         );
 
+        // A restore is in no log, so it needs no rule of the level of its copy.
+        self.meta.level = self.meta.level.max(FLOOR);
         let more = self.entry().restore_step(kind, lineage, &mut RestoreProgress::default())?;
         if !more {
             self.entry().set_encryption_key(None)?;

@@ -18,8 +18,8 @@ use crate::domain::entry::Entry;
 use crate::domain::restore::RestoreProgress;
 use crate::domain::tables::record;
 use crate::domain::{
-    Fault, KeyFingerprint, Level, Lineage, OperatingState, Outcome, Rejection, RestoreKind, SessionSpec,
-    Success, Table, Tables, View,
+    Fault, KeyFingerprint, Lineage, OperatingState, Outcome, Rejection, RestoreKind, SessionSpec, Success,
+    Table, Tables, View,
 };
 use crate::limits::{PREDECESSORS_MAX, STANDBYS_MAX};
 use crate::{LogTime, NodeId, Revision};
@@ -360,7 +360,7 @@ impl<T: Tables> Entry<'_, '_, T> {
     }
 
     /// Gives the store the id of a successor, and records the clusters that it replaces: the store's own, a successor that
-    /// was named before, and `other`. A store below the level of that record only changes its id.
+    /// was named before, and `other`.
     pub(crate) fn rename_cluster(
         &mut self,
         cluster_id: &str,
@@ -371,9 +371,6 @@ impl<T: Tables> Entry<'_, '_, T> {
     ) -> Result<(), Fault> {
         let former = self.meta.cluster_id.replace(cluster_id.to_owned());
         let Some(former) = former.filter(|former| former != cluster_id) else { return Ok(()) };
-        if self.meta.level < Level::SUCCESSION {
-            return Ok(());
-        }
         self.change_succession(|succession| {
             let named = succession.successor.take().map(|named| named.cluster_id);
             for given_up in named.into_iter().chain(other.map(str::to_owned)).filter(|id| id != cluster_id) {
@@ -400,7 +397,7 @@ impl<T: Tables> Entry<'_, '_, T> {
 
     /// Records the predecessors of the data that a restore replaces.
     pub(crate) fn keep_predecessors(&mut self, earlier: &[Predecessor]) -> Result<(), Fault> {
-        if earlier.is_empty() || self.meta.level < Level::SUCCESSION {
+        if earlier.is_empty() {
             return Ok(());
         }
         // A cluster that has handed over never serves again.
@@ -410,9 +407,6 @@ impl<T: Tables> Entry<'_, '_, T> {
 
     /// Records the revisions of a copy that is about to begin a new history.
     pub(crate) fn inherit_revisions(&mut self) -> Result<(), Fault> {
-        if self.meta.level < Level::SUCCESSION {
-            return Ok(());
-        }
         let revisions = self.meta.compacted_revision..=self.meta.revision;
         self.change_succession(|succession| {
             succession.inherited.insert(0, revisions);

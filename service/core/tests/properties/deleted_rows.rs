@@ -7,9 +7,9 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound;
 
 use holdfast_core::domain::{
-    Acquire, Changes, ClaimOwner, ClaimRef, Command, Compact, Expire, Fault, IfHeld, Level, LockMode,
+    Acquire, Changes, ClaimOwner, ClaimRef, Command, Expire, Fault, HistoryCommand, IfHeld, LEVEL, LockMode,
     LockRef, Machine, Precondition, Proposal, PutConfig, ReplayKey, Row, SessionRef, SessionSpec, Settings,
-    Success, Table, Tables, View,
+    Success, Table, Tables, Trim, View,
 };
 use holdfast_core::{
     ClaimId, ConfigKey, LeaderId, LockName, LogTime, NamespaceName, NodeId, SessionId, Term,
@@ -120,7 +120,7 @@ impl CostStore {
     fn apply_keyed(&mut self, command: Command, replay: Option<ReplayKey>) -> Success {
         self.now_ms += 1;
         self.tables.passed.set(0);
-        let proposal = Proposal { level: Level::ETCD, time: LogTime::from_ms(self.now_ms), replay, command };
+        let proposal = Proposal { level: LEVEL, time: LogTime::from_ms(self.now_ms), replay, command };
         let mut batch = self.machine.batch(&self.tables);
         let applied = batch.apply(leader(), &proposal).expect("sound tables");
         let changes = batch.finish();
@@ -298,12 +298,13 @@ fn what_grows_old_costs_the_same_for_ever() {
         let _ = store.apply(acquire(claim(&format!("lock{round}"), 0), round, LockMode::Exclusive));
         let sessions = vec![SessionRef { id: session(round), create_revision }];
         let _ = store.apply(Command::Expire(Expire { leader: leader(), sessions, waits: Vec::new() }));
-        // An idempotent write of one of a few keys, and the compaction of earlier versions.
+        // An idempotent write of one of a few keys, and the trim of its previous version.
         let mut scope = [0; 32];
         scope[..8].copy_from_slice(&round.to_be_bytes());
+        let key = ConfigKey::new(format!("key{}", round % 7)).expect("a valid key");
         let put = Command::PutConfig(PutConfig {
             namespace: NamespaceName::default_namespace(),
-            key: ConfigKey::new(format!("key{}", round % 7)).expect("a valid key"),
+            key: key.clone(),
             value: bytes::Bytes::from_static(b"value"),
             content_type: String::new(),
             session: None,
@@ -312,9 +313,9 @@ fn what_grows_old_costs_the_same_for_ever() {
             guard: None,
         });
         let _ = store.apply_keyed(put, Some(ReplayKey { scope, fingerprint: [0; 32] }));
-        let superseded_before = LogTime::from_ms(store.now_ms.saturating_sub(200));
-        let compact = Compact { superseded_before, history_bytes: 600, rows: 100 };
-        let _ = store.apply(Command::Compact(compact));
+        let keys = [(key, store.machine.meta().revision)].into();
+        let trim = Trim { namespace: NamespaceName::default_namespace(), keys, keep: 1, generation: 0 };
+        let _ = store.apply(Command::History(HistoryCommand::Trim(trim)));
     });
 }
 
@@ -325,8 +326,7 @@ fn a_lock_of_ones_own_changes_few_rows() {
     let _ = store.apply(create_session(0, 0));
     let mut written = |command: Command| {
         store.now_ms += 1;
-        let proposal =
-            Proposal { level: Level::ETCD, time: LogTime::from_ms(store.now_ms), replay: None, command };
+        let proposal = Proposal { level: LEVEL, time: LogTime::from_ms(store.now_ms), replay: None, command };
         let mut batch = store.machine.batch(&store.tables);
         assert!(batch.apply(leader(), &proposal).expect("sound tables").outcome.is_ok());
         let changes = batch.finish();
@@ -338,8 +338,11 @@ fn a_lock_of_ones_own_changes_few_rows() {
     let _ = written(release(claim("own", 0)));
     let shared = [Table::Meta, Table::Namespace];
     let taken = written(acquire(claim("own", 1), 0, LockMode::Exclusive));
-    assert_eq!(taken, [&shared[..], &[Table::Session, Table::Lock, Table::Claim, Table::Event]].concat());
+    assert_eq!(
+        taken,
+        [&shared[..], &[Table::Session, Table::Lock, Table::Claim, Table::EventChunk]].concat()
+    );
     let released = written(release(claim("own", 1)));
-    let own = [Table::Session, Table::Lock, Table::Claim, Table::SessionClaimTombstone, Table::Event];
+    let own = [Table::Session, Table::Lock, Table::Claim, Table::SessionClaimTombstone, Table::EventChunk];
     assert_eq!(released, [&shared[..], &own].concat());
 }

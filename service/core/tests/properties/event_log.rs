@@ -1,6 +1,6 @@
-//! The event log has exactly the events after its compacted revision, before and after it moves to the chunks of level 5.
+//! The event log has exactly the events after its compacted revision, before and after it moves to chunks.
 
-use holdfast_core::domain::{Change, Event, Fault, Level, Lineage, Proposal, invariants};
+use holdfast_core::domain::{Change, Event, FLOOR, Fault, Level, Lineage, Proposal, invariants};
 use holdfast_core::testing::Random;
 use holdfast_core::{NodeId, Revision};
 
@@ -54,11 +54,16 @@ fn compare(log: &History, raised: &History, random: &mut Random) -> Result<Repli
 fn chunks_keep_and_drop_the_same_events_as_single_rows() {
     for_each_history(|seed, log| {
         let mut random = Random::new(seed);
-        let mut raised = log.clone();
-        for (_, Proposal { level, .. }) in raised.iter_mut().skip(random.index(100)) {
-            *level = Level::HOLDS;
-        }
-        let mut replica = compare(log, &raised, &mut random).map_err(|fault| fault.to_string())?;
+        let at_levels = |raised_at| -> History {
+            let level = |at| if at < raised_at { Level::FIRST } else { FLOOR };
+            let entries = log.iter().cloned().enumerate();
+            entries
+                .map(|(at, (leader, proposal))| (leader, Proposal { level: level(at), ..proposal }))
+                .collect()
+        };
+        let raised = at_levels(random.index(100));
+        let mut replica =
+            compare(&at_levels(log.len()), &raised, &mut random).map_err(|fault| fault.to_string())?;
         assert_eq!(invariants::check(&replica.tables), []);
         let revision = replica.machine.meta().revision.next();
         restore(

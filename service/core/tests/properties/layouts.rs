@@ -1,12 +1,12 @@
-//! A store that moves to the version log of level 5 gives the same results and reads as one that stays at level 4: before, during and
+//! A store that moves to the version log gives the same results and reads as one that stays at level 4: before, during and
 //! after its conversion.
 
 use std::fmt::Debug;
 
 use holdfast_core::domain::{
     Annotation, BatchValue, Command, Compact, ConfigQuery, DeleteConfig, Erase, EtcdOp, EtcdRange, EtcdTxn,
-    HistoryCommand, KeySpan, Level, Lineage, MemoryTables, Precondition, Proposal, PutConfig, ReadBudget,
-    Retention, RollbackConfig, RollbackPrefix, Settings, Trim, View, WriteBatch, invariants,
+    FLOOR, HistoryCommand, KeySpan, Level, Lineage, MemoryTables, Precondition, Proposal, PutConfig,
+    ReadBudget, Retention, RollbackConfig, RollbackPrefix, Settings, Trim, View, WriteBatch, invariants,
 };
 use holdfast_core::testing::Random;
 use holdfast_core::{ConfigKey, LeaderId, LogTime, NamespaceName, NodeId, Revision, Term};
@@ -172,7 +172,7 @@ impl Pair {
     ) -> R {
         let expected = read(&self.old.view()).expect("the rows of level 4 are sound");
         assert_eq!(
-            read(&self.new.view()).expect("the rows of level 5 are sound"),
+            read(&self.new.view()).expect("the rows of the floor are sound"),
             expected,
             "seed {}",
             self.seed
@@ -244,7 +244,7 @@ impl Pair {
     }
 }
 
-/// Returns the log of the store that moves to level 5, and whether its conversion has ended.
+/// Returns the log of the store that moves to the floor, and whether its conversion has ended.
 fn compare_history(seed: u64) -> (History, bool) {
     let node = NodeId::new(1).expect("a valid id");
     let leader = LeaderId { term: Term(1), node };
@@ -255,9 +255,9 @@ fn compare_history(seed: u64) -> (History, bool) {
     let mut log = History::new();
     for at in 0..ENTRIES {
         let [old, new] = match at {
-            _ if at < raised_at / 2 => [Level::ETCD; 2],
-            _ if at < raised_at => [Level::HISTORY; 2],
-            _ => [Level::HISTORY, Level::HOLDS],
+            _ if at < raised_at / 2 => [Level(3); 2],
+            _ if at < raised_at => [Level(4); 2],
+            _ => [Level(4), FLOOR],
         };
         let command = match choices.random.below(20) {
             _ if at == 0 => {
@@ -268,13 +268,18 @@ fn compare_history(seed: u64) -> (History, bool) {
             2 | 3 => choices.trim_oldest(&pair.old.view()),
             _ => choices.command(),
         };
+        let needed = match command {
+            Command::History(HistoryCommand::Convert { .. }) => FLOOR,
+            Command::History(_) => Level(4),
+            _ => Level::FIRST,
+        };
         let proposal = |level| {
-            let command = if command.level() <= level { command.clone() } else { Command::Tick };
+            let command = if needed <= level { command.clone() } else { Command::Tick };
             Proposal { level, time: LogTime::from_ms(at), replay: None, command }
         };
         let expected = pair.old.apply(leader, &proposal(old)).expect("level 4 applies it");
-        let mut applied = pair.new.apply(leader, &proposal(new)).expect("level 5 applies it");
-        // A compaction counts rows, of which level 5 has fewer.
+        let mut applied = pair.new.apply(leader, &proposal(new)).expect("the floor applies it");
+        // A compaction counts rows, of which the version log has fewer.
         if matches!(command, Command::Compact(_) | Command::History(HistoryCommand::Convert { .. })) {
             applied.outcome.clone_from(&expected.outcome);
         }

@@ -107,15 +107,11 @@ pub(crate) fn equal_history(replica: &Replica, model: &Model) -> CheckResult {
 
 /// Checks that compaction is due exactly when an unlimited one would delete something.
 fn equal_due(view: &View<'_, MemoryTables>, model: &Model) -> CheckResult {
-    for later_ms in [0, 1, 1_000] {
-        let now = model.clock.after_ms(later_ms);
-        let due = view.compaction_due(now).map_err(|fault| fault.to_string())?;
-        let dropped = model.would_compact(now);
-        if due.is_some() != dropped {
-            return Err(format!("{due:?} is due at {now:?}, the model would drop something: {dropped}"));
-        }
-    }
-    Ok(())
+    same(
+        || "a due compaction".to_owned(),
+        view.compaction_due().map(|due| due.is_some()),
+        &model.would_compact(),
+    )
 }
 
 fn equal_versions(

@@ -58,7 +58,7 @@ impl Service {
     async fn compact(&self, compactor: Compactor) -> Result<Compactor> {
         let now = self.raft.log_time();
         let mut total = 0;
-        let mut due = self.raft.read(|view| view.compaction_due(now))?;
+        let mut due = self.raft.read(|view| view.compaction_due())?;
         let mut pacer = Pacer::new(&self.raft);
         while let Some(compact) = due {
             let compact = Compact { rows: compact.rows.min(ROWS_PER_VERSION * pacer.versions()), ..compact };

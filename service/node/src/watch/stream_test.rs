@@ -7,8 +7,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use holdfast_core::domain::{
-    BatchValue, Change, Command, ConfigItem, ConfigQuery, DeleteConfig, Event, LockRef, Precondition,
-    PutConfig, Settings, WriteBatch,
+    BatchValue, Change, Command, ConfigItem, ConfigQuery, DeleteConfig, Event, HistoryCommand, LockRef,
+    Precondition, PutConfig, Settings, Trim, WriteBatch,
 };
 use holdfast_core::testing::{KEYS, LOCKS, NAMESPACES, Profile, Random, SESSIONS, history_of};
 use holdfast_core::{ConfigKey, LockName, NamespaceName, Revision, SessionId};
@@ -419,11 +419,8 @@ impl WatchFixture {
     fn new() -> Self {
         let (control, drain) = drain();
         let store = MemoryStore::new();
-        let found = Command::Found {
-            cluster_id: "c".to_owned(),
-            history_id: 7,
-            settings: Settings { history_versions: 1, history_ms: 0, ..Settings::default() },
-        };
+        let found =
+            Command::Found { cluster_id: "c".to_owned(), history_id: 7, settings: Settings::default() };
         store.run(found);
         Self { feed: Feed::new(store.revision()), store, control, drain }
     }
@@ -539,15 +536,16 @@ async fn a_stream_that_falls_behind_the_retained_history_ends_as_compacted() {
     for _ in 0..3 {
         node.put("a", 1);
     }
-    let compact = node.store.read(|view| view.compaction_due(holdfast_core::LogTime::from_ms(10)));
     let last_put = node.store.revision();
-    node.store.run(Command::Compact(compact.unwrap()));
+    let keys = [(WatchFixture::key("a"), last_put)].into();
+    let trim = Trim { namespace: NamespaceName::default_namespace(), keys, keep: 1, generation: 0 };
+    node.store.run(Command::History(HistoryCommand::Trim(trim)));
     node.feed.replace(node.store.revision());
     let end = stream.next().await;
     let Some(WatchFrame::End { reason: WatchEndReason::Compacted { oldest }, resume: None }) = end else {
         panic!("{end:?}")
     };
-    // The compaction takes an empty revision, so that the newest one can be watched.
+    // The trim takes an empty revision, so that the newest one can be watched.
     assert_eq!([oldest, node.store.revision()], [last_put.next(); 2]);
 }
 

@@ -1,4 +1,4 @@
-//! Access control in the state machine, from cluster level 2 on: the stored policy, the owners of sessions, and quotas.
+//! Access control in the state machine: the stored policy, the owners of sessions, and quotas.
 
 mod check;
 pub(crate) mod owner;
@@ -8,7 +8,7 @@ pub(crate) mod usage;
 use crate::LeaderId;
 use crate::access::{Actor, Need, Requester, Verb};
 use crate::domain::entry::Entry;
-use crate::domain::{Command, Fault, Level, Outcome, Rejection, ReplayKey, Tables, View};
+use crate::domain::{Command, Fault, Outcome, Rejection, ReplayKey, Tables, View};
 
 impl Command {
     /// Returns the command that apply checks for `requester`. The admin token needs no check, and neither does an anonymous
@@ -55,11 +55,6 @@ impl Command {
 }
 
 impl<T: Tables> Entry<'_, '_, T> {
-    /// Returns whether the cluster's level has the tables of access control.
-    pub(crate) fn has_access_tables(&self) -> bool {
-        self.meta.level >= Level::ACCESS
-    }
-
     /// Returns the rejection of a command that its requester may not send. A change of the policy is always checked.
     pub(crate) fn check_requester(&self, command: &Command) -> Result<Option<Rejection>, Fault> {
         let Some(requester) = command.requester() else { return Ok(None) };

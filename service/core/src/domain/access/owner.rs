@@ -7,8 +7,8 @@ use crate::domain::etcd::snapshot::RESTORED_LEASE;
 use crate::domain::sessions::session::Session;
 use crate::domain::tables::key::{KeyRange, KeyReader};
 use crate::domain::{
-    Change, Command, EndReason, EtcdCommand, Fault, Level, Page, SessionState, SessionView, Table, Tables,
-    View, tables::key, tables::record,
+    Change, Command, EndReason, EtcdCommand, Fault, Page, SessionState, SessionView, Table, Tables, View,
+    tables::key, tables::record,
 };
 
 impl<T: Tables> View<'_, T> {
@@ -19,10 +19,7 @@ impl<T: Tables> View<'_, T> {
 
     /// Returns whether a session is a lease from a snapshot of etcd that no subject has put a key on since.
     pub(super) fn is_unclaimed_restored_lease(&self, id: &SessionId) -> Result<bool, Fault> {
-        if id.as_lease().is_none()
-            || self.current_meta()?.level < Level::TTL_NODES
-            || self.session_owner(id)?.is_some()
-        {
+        if id.as_lease().is_none() || self.session_owner(id)?.is_some() {
             return Ok(false);
         }
         let lease = record::read::<Session>(self.tables(), Table::Session, &key::session(id))?;
@@ -94,26 +91,24 @@ impl<T: Tables> Entry<'_, '_, T> {
 
     /// Makes the requester the owner of a live session that has none.
     pub(crate) fn adopt_session(&mut self, id: &SessionId, requester: &Requester) -> Result<(), Fault> {
-        let (Some(owner), None) = (requester.subject(), self.owner(id)?) else { return Ok(()) };
+        let (Some(owner), None) = (requester.subject(), self.view().session_owner(id)?) else {
+            return Ok(());
+        };
         self.rows.put(Table::SessionOwner, key::session(id), owner);
         self.rows.put(Table::OwnedSession, key::owned_session(owner, id), &());
         self.update_account(&owner.account(), |usage| usage.sessions += 1).map(drop)
     }
 
-    fn owner(&self, id: &SessionId) -> Result<Option<Subject>, Fault> {
-        if self.has_access_tables() { self.view().session_owner(id) } else { Ok(None) }
-    }
-
     /// Removes a session that ends from the live sessions of its owner.
     pub(crate) fn discharge_session(&mut self, id: &SessionId) -> Result<(), Fault> {
-        let Some(owner) = self.owner(id)? else { return Ok(()) };
+        let Some(owner) = self.view().session_owner(id)? else { return Ok(()) };
         self.rows.delete(Table::OwnedSession, key::owned_session(&owner, id));
         self.update_account(&owner.account(), |usage| usage.sessions -= 1).map(drop)
     }
 
     /// Deletes the owner of a session whose tombstone is deleted.
     pub(crate) fn forget_owner(&mut self, id: &SessionId) -> Result<(), Fault> {
-        if self.owner(id)?.is_some() {
+        if self.view().session_owner(id)?.is_some() {
             self.rows.delete(Table::SessionOwner, key::session(id));
         }
         Ok(())

@@ -68,17 +68,6 @@ impl<T: Tables> Entry<'_, '_, T> {
         let (revision, existed) = match change {
             AccessChange::Put(record) => {
                 self.policy.check_put(record).map_err(Rejection::InvalidAccess)?;
-                if self.meta.level < record.level() {
-                    if let Some(error) = record.error_below_level_5() {
-                        return Err(Rejection::InvalidAccess(error));
-                    }
-                    let why = if record.level() == crate::domain::Level::ETCD {
-                        "a rule for keys that are not paths needs cluster level 3"
-                    } else {
-                        "a rule of the role needs cluster level 4"
-                    };
-                    return Err(Rejection::InvalidAccess(crate::access::InvalidAccess(why.to_owned())));
-                }
                 let old = self.policy.get(record.kind(), &record.name).map(|old| old.record.clone());
                 let revision = (old.as_ref() != Some(record)).then(|| self.put_record(record, old.as_ref()));
                 (revision, old.is_some())

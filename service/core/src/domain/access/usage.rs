@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::access::{
     AccountLimits, NamespaceUsage, Policy, QuotaExceeded, QuotaKind, Requester, SubjectPattern,
 };
+use crate::domain::earlier;
 use crate::domain::entry::Entry;
 use crate::domain::key_write::{KeyChange, KeyWrite, WritePlan};
 use crate::domain::keys::config::ConfigHead;
@@ -260,7 +261,7 @@ impl<T: Tables> View<'_, T> {
 impl<T: Tables> Entry<'_, '_, T> {
     /// Counts one more slice of the keys of the namespace that a command wrote to. The delete of one key counts none.
     pub(super) fn count_older_keys(&mut self, command: &Command) -> Result<(), Fault> {
-        if self.has_access_tables()
+        if !earlier::counts_no_keys(self.meta.level)
             && let Some(write) = command.key_write().filter(|write| !matches!(write, KeyWrite::Delete(_)))
         {
             let namespace = write.namespace();
@@ -282,7 +283,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         from: Option<u64>,
         to: Option<u64>,
     ) -> Result<(), Fault> {
-        if from == to || !self.has_access_tables() {
+        if from == to {
             return Ok(());
         }
         let counted = self.view().namespace_bytes(namespace)?;
@@ -295,9 +296,7 @@ impl<T: Tables> Entry<'_, '_, T> {
 
     /// Deletes the counter of a namespace that is deleted.
     pub(crate) fn forget_namespace_bytes(&mut self, namespace: &NamespaceName) {
-        if self.has_access_tables() {
-            self.rows.delete(Table::NamespaceBytes, key::namespace(namespace));
-        }
+        self.rows.delete(Table::NamespaceBytes, key::namespace(namespace));
     }
 
     pub(super) fn update_account(
@@ -361,9 +360,6 @@ impl<T: Tables> Entry<'_, '_, T> {
 
     /// Removes an idempotency record that is deleted from its account, if it has one.
     pub(crate) fn discharge_replay(&mut self, replay: &Replay) -> Result<(), Fault> {
-        if !self.has_access_tables() {
-            return Ok(());
-        }
         let account = self.rows.read(Table::ReplayAccount, &key::replay_age(replay.sequence))?;
         let Some(account) = account else { return Ok(()) };
         self.delete_charge(&account, replay.sequence);

@@ -1,18 +1,13 @@
 //! Applies the commands of etcd's API.
 
+use crate::domain::earlier;
 use crate::domain::entry::Entry;
 use crate::domain::{
-    EndReason, EtcdCommand, Fault, Level, Outcome, Rejection, SessionSpec, Success, Table, Tables,
-    tables::key,
+    EndReason, EtcdCommand, Fault, Outcome, Rejection, SessionSpec, Success, Table, Tables, tables::key,
 };
 use crate::{NamespaceName, NodeId, Revision, SessionId};
 
 impl<T: Tables> Entry<'_, '_, T> {
-    /// Returns whether the cluster's level has the tables of the etcd API.
-    pub(crate) fn has_etcd_tables(&self) -> bool {
-        self.meta.level >= Level::ETCD
-    }
-
     pub(crate) fn etcd(&mut self, command: &EtcdCommand) -> Result<Outcome, Fault> {
         match command {
             EtcdCommand::Txn { .. } => unreachable!("a write of keys has a plan"),
@@ -77,14 +72,15 @@ impl<T: Tables> Entry<'_, '_, T> {
     pub(crate) fn advertise(&mut self, node: NodeId, url: Option<&String>) {
         match url {
             Some(url) => self.rows.put(Table::EtcdMember, key::node(node), url),
-            None if self.has_etcd_tables() => self.rows.delete(Table::EtcdMember, key::node(node)),
-            None => {}
+            None => self.rows.delete(Table::EtcdMember, key::node(node)),
         }
     }
 
     /// Takes an empty revision if the newest one is compacted. Clients of etcd watch from the revision that they just read.
     pub(crate) fn keep_newest_revision_watchable(&mut self) {
-        if self.has_etcd_tables() && self.meta.compacted_revision == self.meta.revision {
+        if !earlier::takes_no_empty_revision(self.meta.level)
+            && self.meta.compacted_revision == self.meta.revision
+        {
             self.take_next_revision();
         }
     }

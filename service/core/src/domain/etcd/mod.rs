@@ -1,4 +1,4 @@
-//! The semantics of etcd's API, from cluster level 3 on. An etcd key is a config key, and a lease is a session.
+//! The semantics of etcd's API. An etcd key is a config key, and a lease is a session.
 //!
 //! The outcome of a transaction has no values. The node that responds reads them from the retained versions.
 

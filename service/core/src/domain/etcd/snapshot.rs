@@ -11,8 +11,8 @@ use crate::domain::tables::key::{self, KeyRange, KeyReader};
 use crate::domain::versions::Revisions;
 use crate::domain::view::entry_of;
 use crate::domain::{
-    Batch, ConfigEntry, ConfigItem, Fault, Level, Lineage, Retention, SessionSpec, Settings, Table, Tables,
-    View, tables::record,
+    Batch, ConfigEntry, ConfigItem, Fault, Lineage, Retention, SessionSpec, Settings, Table, Tables, View,
+    tables::record,
 };
 use crate::{NamespaceName, SessionId};
 
@@ -30,7 +30,6 @@ impl<T: Tables> Batch<'_, T> {
     ) -> Result<(), Fault> {
         let mut settings = Settings::default();
         settings.sessions_max = settings.sessions_max.max(2 * leases.len() as u64);
-        self.meta.level = Level::HISTORY;
         let mut entry = self.entry();
         entry.found(&lineage.cluster_id, lineage.history_id, &settings);
         // Its revision is at most 2, which is that of etcd's first write.
@@ -46,7 +45,8 @@ impl<T: Tables> Batch<'_, T> {
             None,
             Some(Retention { etcd_compact_frees: Some(true), ..Retention::default() }),
         )?;
-        // It has no session to end yet.
+        // The snapshot has no history, so the restore must find no earlier revisions to inherit. Nor is there a session to end yet.
+        self.meta.revision = self.meta.revision.max(lineage.revision);
         while self.restore(lineage)? {}
         for (id, ttl_ms) in leases {
             let id = SessionId::lease(*id);
@@ -65,12 +65,14 @@ impl<T: Tables> Batch<'_, T> {
         entry.change_owner(namespace, &item.key, None, item.session.as_ref())?;
         entry.resize_key(namespace, &item.key, None, Some(item.value.len() as u64))?;
         entry.update_namespace(namespace, |namespace| namespace.keys += 1)?;
-        let row = key::config_version(namespace, &item.key, item.mod_revision);
-        entry.rows.put(Table::ConfigVersion, row, &ConfigVersion::of(&item, entry.meta.time));
+        let version = ConfigVersion::of(&item, entry.meta.time);
+        // With a list, no change is recorded. Its revision is compacted, so it could not be watched.
+        let recent =
+            entry.add_version(namespace, &item.key, item.mod_revision, &version, Some(Revisions::default()));
         entry.rows.put(
             Table::ConfigHead,
             key::config(namespace, &item.key),
-            &ConfigHead::of(&item, item.mod_revision, Revisions::default()),
+            &ConfigHead::of(&item, item.mod_revision, recent),
         );
         Ok(())
     }

@@ -13,7 +13,7 @@ use crate::domain::keys::config::ConfigHead;
 use crate::domain::keys::prefix::{PlanError, split_fault};
 use crate::domain::tables::key::{self, KeyRange, KeyReader};
 use crate::domain::tables::record;
-use crate::domain::{ConfigItem, Fault, KeySpan, Level, Rejection, Success, Table, Tables, View};
+use crate::domain::{ConfigItem, Fault, KeySpan, Rejection, Success, Table, Tables, View};
 use crate::limits::{
     RELEASE_BYTES_MAX, RELEASE_KEYS_MAX, RELEASED_BYTES_MAX, RELEASED_PREFIXES_MAX, RELEASES_KEPT_DEFAULT,
 };
@@ -66,14 +66,6 @@ impl ReleaseAction {
                 Some(action)
             }
             Self::Create(_) | Self::Delete(_) | Self::SetCohort { .. } => None,
-        }
-    }
-
-    pub(crate) const fn level(&self) -> Level {
-        match self {
-            Self::Create(_) | Self::Delete(_) | Self::Rollout(_) => Level::HISTORY,
-            Self::Recorded { .. } | Self::SetCohort { .. } => Level::HOLDS,
-            Self::WithOptions { .. } => Level::SUCCESSION,
         }
     }
 }

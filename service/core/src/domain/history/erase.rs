@@ -69,7 +69,7 @@ impl<T: Tables> Entry<'_, '_, T> {
     fn erase_versions(&mut self, erase: &Erase, from: Option<&ConfigKey>) -> Result<Erased, Fault> {
         let Erase { namespace, span, from: _ } = erase;
         let first = from.map(|from| key::config(namespace, from)).unwrap_or_default();
-        let mut cursor = VersionCursor::new(&self.view(), span.rows(namespace).not_before(&first))?;
+        let mut cursor = VersionCursor::new(span.rows(namespace).not_before(&first));
         let mut erased = Erased::default();
         let mut trimmed = Trimmed::default();
         let mut read_bytes = 0;

@@ -1,4 +1,4 @@
-//! The config history from cluster level 4 on: retention that can be changed, for the cluster and for each namespace,
+//! The config history: retention that can be changed, for the cluster and for each namespace,
 //! erasing, releases with their rollouts, and secret prefixes.
 //!
 //! The leader's [`Compactor`] decides which versions are due, and names their keys in a [`Trim`]. Apply only guarantees
@@ -32,7 +32,7 @@ pub use self::trim::Trim;
 use crate::NamespaceName;
 use crate::domain::entry::Entry;
 use crate::domain::keys::prefix::split_fault;
-use crate::domain::{Fault, Level, Outcome, Rejection, Tables};
+use crate::domain::{Fault, Outcome, Rejection, Tables};
 
 /// A command that changes the history, how much of it is kept, its releases, or how it is shown.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -59,11 +59,6 @@ pub enum HistoryCommand {
 }
 
 impl<T: Tables> Entry<'_, '_, T> {
-    /// Returns whether the cluster's level has the tables of this module.
-    pub(crate) fn has_history_tables(&self) -> bool {
-        self.meta.level >= Level::HISTORY
-    }
-
     pub(crate) fn history(&mut self, command: &HistoryCommand) -> Result<Outcome, Fault> {
         if let HistoryCommand::SetRetention { namespace: Some(namespace), .. }
         | HistoryCommand::Release(ReleaseCommand { namespace, .. })

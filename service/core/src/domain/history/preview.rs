@@ -51,7 +51,7 @@ impl<T: Tables> View<'_, T> {
         let mut rows = 0;
         let mut key_bytes = 0;
         let mut value_bytes = 0;
-        let cursor = VersionCursor::new(self, span.rows(namespace).not_before(&first))?;
+        let cursor = VersionCursor::new(span.rows(namespace).not_before(&first));
         cursor.each_run(self, |key, run| {
             let is_resumed = matches!(from, Some(EraseCursor::Key(from)) if *from == key);
             for &revision in run.revisions() {

@@ -6,9 +6,10 @@ use serde::{Deserialize, Serialize};
 
 use super::config_release::{ReleaseAction, ReleaseCommand, Releases};
 use super::rollout::RolloutAction;
+use crate::domain::earlier;
 use crate::domain::entry::Entry;
 use crate::domain::tables::{key, record};
-use crate::domain::{Fault, Level, Table, Tables, View};
+use crate::domain::{Fault, Table, Tables, View};
 use crate::limits::ROLLOUT_EVENTS_MAX;
 use crate::{LogTime, NamespaceName};
 
@@ -34,7 +35,7 @@ pub struct Cohort {
     pub flag: bool,
 }
 
-/// The settings of a rollout that need cluster level 6.
+/// The optional settings of a rollout.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RolloutOptions {
     /// The share of a step's consumers that it can do without, unless it is the default.
@@ -73,7 +74,7 @@ pub enum RolloutEventKind {
 }
 
 impl<T: Tables> View<'_, T> {
-    /// Returns the progress of a prefix's rollout. There is none below level 5.
+    /// Returns the progress of a prefix's rollout. One that began below level 5 has none.
     pub fn rollout_progress(
         &self,
         namespace: &NamespaceName,
@@ -107,8 +108,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         release: &str,
         releases: &Releases,
     ) -> Result<(), Fault> {
-        // Below that level, a member may run a build without these tables, and all members must write the same rows.
-        if self.meta.level < Level::HOLDS {
+        if earlier::records_no_rollouts(self.meta.level) {
             return Ok(());
         }
         self.record_progress(command, releases)?;

@@ -10,7 +10,7 @@ use crate::domain::keys::config::ConfigVersion;
 use crate::domain::low_water_marks::Index;
 use crate::domain::tables::key::{self, KeyRange};
 use crate::domain::versions::VersionRun;
-use crate::domain::{Fault, Level, Rejection, Success, Table, Tables, View, tables::record};
+use crate::domain::{Fault, Rejection, Success, Table, Tables, View, tables::record};
 use crate::limits::{TRIM_BYTES_MAX, TRIM_VERSIONS_MAX, VALUE_BYTES_MAX};
 use crate::{ConfigKey, NamespaceName, Revision};
 
@@ -60,9 +60,6 @@ impl<T: Tables> View<'_, T> {
     /// revision on, and the changes after it can be watched.
     pub fn compacted_revision(&self, namespace: &NamespaceName) -> Result<Revision, Fault> {
         let meta = self.current_meta()?;
-        if meta.level < Level::HISTORY {
-            return Ok(meta.compacted_revision);
-        }
         Ok(self.trimmed_revision(namespace)?.max(meta.compacted_revision))
     }
 
@@ -74,9 +71,6 @@ impl<T: Tables> View<'_, T> {
         prefix: &[u8],
     ) -> Result<Revision, Fault> {
         let meta = self.current_meta()?;
-        if meta.level < Level::HISTORY {
-            return Ok(meta.compacted_revision);
-        }
         Ok(self.trimmed_revision_under(namespace, prefix)?.max(meta.compacted_revision))
     }
 
@@ -123,7 +117,7 @@ impl<T: Tables> View<'_, T> {
             return Ok(meta.check_complete(from));
         }
         let mut oldest = self.compacted_revision(namespace)?;
-        if from < oldest && meta.level >= Level::HISTORY {
+        if from < oldest {
             // A restore raises the store's compacted revision, but keeps the versions of its copy.
             let is_inherited = from < meta.compacted_revision
                 && self.succession()?.inherited.iter().any(|revisions| revisions.contains(&from));
@@ -287,7 +281,7 @@ impl<T: Tables> Entry<'_, '_, T> {
             Some(_) => self.remove_change(&at.namespace, &at.key, version, true)?,
             None => {
                 for revision in std::iter::once(version).chain(by_delete.then_some(at.revision)) {
-                    self.remove_change(&at.namespace, &at.key, revision, !self.meta.has_version_log())?;
+                    self.remove_change(&at.namespace, &at.key, revision, false)?;
                 }
             }
         }

@@ -7,20 +7,12 @@ use super::{Invariant, Violations};
 use crate::access::SubjectPattern;
 use crate::domain::access::policy::PolicyRow;
 use crate::domain::access::usage::{AccountReplay, key_bytes};
-use crate::domain::{Level, tables::key};
+use crate::domain::tables::key;
 
 /// The sessions, idempotency records and bytes of those records that each account has.
 type Totals = BTreeMap<Vec<u8>, [u64; 3]>;
 
 pub(super) fn check(state: &DecodedState, violations: &mut Violations) {
-    let level = state.meta.level;
-    violations.expect(level >= Level::ACCESS || !state.has_access_rows, Invariant::TablesWithinLevel, || {
-        format!("a cluster of {level:?} has rows of access control")
-    });
-    let has_etcd_rows = !state.etcd_floors.is_empty() || !state.etcd_urls.is_empty();
-    violations.expect(level >= Level::ETCD || !has_etcd_rows, Invariant::TablesWithinLevel, || {
-        format!("a cluster of {level:?} has rows of the etcd API")
-    });
     for (name, floor) in &state.etcd_floors {
         let what = || format!("{name} is compacted at {floor}");
         violations.expect(state.namespaces.contains_key(name), Invariant::NamespaceExists, what);

@@ -1,6 +1,5 @@
 //! Invariants of config keys, their versions and the history indexes.
 
-use crate::domain::Level;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::state::{ConfigRef, DecodedState};
@@ -34,10 +33,6 @@ fn compacted(state: &DecodedState, (namespace, _): &ConfigRef) -> Revision {
 }
 
 fn check_retention(state: &DecodedState, violations: &mut Violations) {
-    let has_rows = state.cluster_history.is_some() || !state.compacted.is_empty();
-    violations.expect(state.meta.level >= Level::HISTORY || !has_rows, Invariant::TablesWithinLevel, || {
-        format!("a cluster of {:?} has rows of level 4", state.meta.level)
-    });
     for name in state.retentions.keys() {
         violations.expect(state.namespaces.contains_key(name), Invariant::NamespaceExists, || {
             format!("{name} has a retention")
@@ -187,7 +182,7 @@ fn check_changes(state: &DecodedState, violations: &mut Violations) {
     let versions: BTreeSet<(Revision, ConfigRef)> = versions.collect();
     let watchable = |place: &&(Revision, ConfigRef)| compacted(state, &place.1) < place.0;
     for place in versions.iter().filter(watchable) {
-        let supersedes = state.meta.has_version_log() && state.superseded.contains_key(place);
+        let supersedes = state.superseded.contains_key(place);
         violations.expect(supersedes || state.changes.contains(place), Invariant::ChangesIndexed, || {
             format!("the change at {place:?} cannot be watched")
         });

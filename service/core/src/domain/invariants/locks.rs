@@ -6,7 +6,7 @@ use super::state::DecodedState;
 use super::{Invariant, Violations};
 use crate::domain::locks::claim::{Claim, ClaimStatus, ClaimTarget};
 use crate::domain::locks::lock::Lock;
-use crate::domain::{ClaimRef, Level, LockKind, LockRef};
+use crate::domain::{ClaimRef, LockKind, LockRef};
 use crate::{ClaimId, FencingToken, LockName, Revision};
 
 pub(super) fn check(state: &DecodedState, violations: &mut Violations) {
@@ -132,10 +132,6 @@ fn check_locks(state: &DecodedState, violations: &mut Violations) {
 }
 
 fn check_holds(state: &DecodedState, violations: &mut Violations) {
-    let has_rows = !state.holds.is_empty() || !state.queued_holds.is_empty();
-    violations.expect(state.meta.level >= Level::HOLDS || !has_rows, Invariant::TablesWithinLevel, || {
-        format!("a cluster of {:?} has holds", state.meta.level)
-    });
     for (lock_ref, holds) in &state.holds {
         let until = state.locks.get(lock_ref).and_then(|lock| lock.delay_until);
         violations.expect(until.is_some() && until == holds.end(), Invariant::DelayIndexed, || {

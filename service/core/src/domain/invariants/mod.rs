@@ -116,23 +116,21 @@ pub enum Invariant {
     UsageCounted = 42,
     /// An idempotency record of an account is in both of its indexes.
     ReplayCharged = 43,
-    /// The tables of a cluster level are empty below that level.
-    TablesWithinLevel = 44,
     /// A note counts the retained versions of its revision, and there is at least one.
-    NoteCounted = 45,
+    NoteCounted = 44,
     /// A namespace lists exactly its schemas, with their revisions, and it exists.
-    SchemaIndexed = 46,
+    SchemaIndexed = 45,
     /// The rows of releases agree with each other, and a release that is in use exists.
-    ReleaseIndexed = 47,
+    ReleaseIndexed = 46,
     /// Every znode has its parent and its key, and the counters and indexes of its tree match.
-    TreeWhole = 48,
+    TreeWhole = 47,
     /// Each version is either a whole row that awaits conversion, or in the version log and in one list of its key.
-    VersionListed = 49,
+    VersionListed = 48,
 }
 
 impl Invariant {
     /// All of them, in the order of their numbers.
-    pub const ALL: [Self; 49] = [
+    pub const ALL: [Self; 48] = [
         Self::RowsReadable,
         Self::WithinUnits,
         Self::OwnerLive,
@@ -176,7 +174,6 @@ impl Invariant {
         Self::OwnerIndexed,
         Self::UsageCounted,
         Self::ReplayCharged,
-        Self::TablesWithinLevel,
         Self::NoteCounted,
         Self::SchemaIndexed,
         Self::ReleaseIndexed,

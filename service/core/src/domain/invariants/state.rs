@@ -72,8 +72,6 @@ pub(super) struct DecodedState {
     pub(super) session_keys: BTreeSet<(SessionId, ConfigRef)>,
     pub(super) events: BTreeMap<(Revision, u32), LoggedEvent>,
     pub(super) election_values: BTreeMap<LockRef, ElectionValue>,
-    /// Whether a table of cluster level 2 has a row.
-    pub(super) has_access_rows: bool,
     pub(super) policy: BTreeMap<Vec<u8>, PolicyRow>,
     pub(super) owners: BTreeMap<SessionId, Subject>,
     /// Row keys, like those of the next two.
@@ -87,8 +85,6 @@ pub(super) struct DecodedState {
     /// By row key.
     pub(super) schema_documents: BTreeMap<Vec<u8>, Schema>,
     pub(super) etcd_floors: BTreeMap<NamespaceName, Revision>,
-    pub(super) etcd_urls: BTreeMap<NodeId, String>,
-    pub(super) cluster_history: Option<ClusterHistory>,
     pub(super) retentions: BTreeMap<NamespaceName, Retention>,
     pub(super) compacted: BTreeMap<NamespaceName, Revision>,
     pub(super) releases: BTreeMap<Vec<u8>, crate::domain::Releases>,
@@ -134,7 +130,6 @@ impl DecodedState {
     fn add(&mut self, table: Table, key: &[u8], value: &[u8]) -> Result<(), Fault> {
         let mut k = KeyReader::new(table, key);
         let row = RawRow { table, key, value };
-        self.has_access_rows |= Table::Policy <= table;
         match table {
             Table::Meta => self.meta = row.open()?,
             Table::Namespace => drop(self.namespaces.insert(k.last_namespace()?, row.open()?)),
@@ -273,7 +268,7 @@ impl DecodedState {
             }
             Table::Schemas => drop(self.schemas.insert(k.last_namespace()?, row.open()?)),
             Table::SchemaDocument => drop(self.schema_documents.insert(key.to_vec(), row.open()?)),
-            Table::Retention if key.is_empty() => self.cluster_history = Some(row.open()?),
+            Table::Retention if key.is_empty() => drop(row.open::<ClusterHistory>()?),
             Table::Retention => drop(self.retentions.insert(k.last_namespace()?, row.open()?)),
             Table::Compacted => drop(self.compacted.insert(k.last_namespace()?, row.open()?)),
             Table::CompactedFolder => row.open::<Revision>().map(drop)?,
@@ -306,7 +301,7 @@ impl DecodedState {
                 self.tree_credentials.insert(k.number()?.cast_signed());
             }
             Table::EtcdFloor => drop(self.etcd_floors.insert(k.last_namespace()?, row.open()?)),
-            Table::EtcdMember => drop(self.etcd_urls.insert(k.node()?, row.open()?)),
+            Table::EtcdMember => drop((k.node()?, row.open::<String>()?)),
             Table::ReplayAccount => {
                 let sequence = k.number()?;
                 k.end()?;

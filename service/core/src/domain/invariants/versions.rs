@@ -12,10 +12,6 @@ use crate::domain::versions::{Conversion, LoggedVersion};
 const LISTED: Invariant = Invariant::VersionListed;
 
 pub(super) fn check(state: &DecodedState, violations: &mut Violations) {
-    let has_rows = !state.logged.is_empty() || state.conversion.is_some();
-    violations.expect(state.meta.has_version_log() || !has_rows, Invariant::TablesWithinLevel, || {
-        format!("a cluster of {:?} has a version log", state.meta.level)
-    });
     check_lists(state, violations);
     check_superseded(state, violations);
 }

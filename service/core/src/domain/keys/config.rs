@@ -7,6 +7,7 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use crate::domain::earlier;
 use crate::domain::entry::Entry;
 use crate::domain::keys::compaction::Superseded;
 use crate::domain::keys::prefix::PlanError;
@@ -34,7 +35,7 @@ pub(crate) struct ConfigHead {
     pub(crate) session: Option<SessionId>,
     /// The manager of the key; empty if it has none.
     pub(crate) managed_by: String,
-    /// The oldest version that is retained by count; older ones are retained only by age.
+    /// The oldest version that the compaction below level 4 retains by count.
     /// Invariant: no version from here on is prunable.
     pub(crate) window: Revision,
     /// Its newest revisions, which are in no page. Empty while its newest version is not in the version log.
@@ -187,7 +188,10 @@ impl<T: Tables> Entry<'_, '_, T> {
         let recent =
             self.add_version(namespace, key, revision, &ConfigVersion::of(&item, self.meta.time), recent);
         let window = match &head {
-            Some(head) => self.slide_window(namespace, key, head, revision)?,
+            Some(head) if earlier::compacts_versions(self.meta.level) => {
+                self.slide_window(namespace, key, head)?
+            }
+            Some(head) => head.window,
             None => revision,
         };
         self.rows.put(Table::ConfigHead, key::config(namespace, key), &ConfigHead::of(&item, window, recent));

@@ -59,9 +59,6 @@ impl<T: Tables> Entry<'_, '_, T> {
 
     /// Counts one compacted version of a revision, and deletes the revision's note with the last one.
     pub(crate) fn release_note(&mut self, revision: Revision) -> Result<(), Fault> {
-        if !self.has_access_tables() {
-            return Ok(());
-        }
         let key = key::revision_prefix(revision);
         match self.rows.read_indexed::<NoteRow>(Index::Notes, &key)? {
             None => {}

@@ -306,7 +306,7 @@ impl<T: Tables> View<'_, T> {
             }
             return Ok(changed);
         }
-        let mut cursor = VersionCursor::under(self, namespace, prefix, None)?;
+        let mut cursor = VersionCursor::under(namespace, prefix, None);
         for _ in 0..=PREFIX_SCAN_MAX {
             let Some(key) = cursor.next_key(self)? else {
                 return Ok(changed);

@@ -118,7 +118,7 @@ impl<T: Tables> Entry<'_, '_, T> {
 
     /// Deletes the schemas of a namespace that is deleted.
     pub(crate) fn forget_schemas(&mut self, namespace: &NamespaceName) -> Result<(), Fault> {
-        let bound = self.bound_schemas(namespace)?;
+        let bound = self.view().schema_revisions(namespace)?;
         for prefix in bound.keys() {
             self.rows.delete(Table::SchemaDocument, key::text_prefix(namespace, prefix));
         }
@@ -128,17 +128,10 @@ impl<T: Tables> Entry<'_, '_, T> {
         Ok(())
     }
 
-    fn bound_schemas(&self, namespace: &NamespaceName) -> Result<SchemaRevisions, Fault> {
-        if !self.has_access_tables() {
-            return Ok(SchemaRevisions::new());
-        }
-        self.view().schema_revisions(namespace)
-    }
-
     /// Returns whether the leader validated every value that the command may write against the current schemas.
     pub(crate) fn is_validated(&self, plan: &WritePlan<'_>, command: &Command) -> Result<bool, Fault> {
         let namespace = plan.write.namespace();
-        let bound = self.bound_schemas(namespace)?;
+        let bound = self.view().schema_revisions(namespace)?;
         if bound.is_empty() {
             return Ok(true);
         }

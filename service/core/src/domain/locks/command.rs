@@ -1,4 +1,4 @@
-//! The commands for locks that need cluster level 5.
+//! The commands for holds, downgrades and lost sessions.
 
 use std::collections::BTreeSet;
 

@@ -9,10 +9,11 @@ use serde::{Deserialize, Serialize};
 
 use super::claim::{Claim, ClaimStatus};
 use super::lock::{Lock, holders_of};
+use crate::domain::earlier;
 use crate::domain::entry::Entry;
 use crate::domain::tables::{key, record};
 use crate::domain::{
-    Acquire, ClaimRef, Fault, Level, LockRef, Maintenance, Outcome, Rejection, Success, Table, Tables, View,
+    Acquire, ClaimRef, Fault, LockRef, Maintenance, Outcome, Rejection, Success, Table, Tables, View,
 };
 use crate::limits::HOLDERS_SHOWN_MAX;
 use crate::{ClaimId, FencingToken, LogTime, SessionId};
@@ -76,12 +77,8 @@ impl<T: Tables> View<'_, T> {
 }
 
 impl<T: Tables> Entry<'_, '_, T> {
-    fn has_hold_tables(&self) -> bool {
-        self.meta.level >= Level::HOLDS
-    }
-
     fn holds(&self, lock: &LockRef) -> Result<Option<Holds>, Fault> {
-        if self.has_hold_tables() { self.rows.read(Table::Hold, &key::lock(lock)) } else { Ok(None) }
+        self.rows.read(Table::Hold, &key::lock(lock))
     }
 
     /// Returns whether a lock has had a maintenance hold since it was last open, and that was not lifted.
@@ -128,7 +125,7 @@ impl<T: Tables> Entry<'_, '_, T> {
 
     /// Returns the rejection of a claim, if the lock has a hold.
     pub(super) fn check_hold(&self, lock_ref: &LockRef, lock: &Lock) -> Result<Option<Rejection>, Fault> {
-        if lock.delay_until.is_none() || !self.has_hold_tables() {
+        if lock.delay_until.is_none() {
             return Ok(None);
         }
         let Some(hold) = self.view().hold(lock_ref)? else { return Ok(None) };
@@ -160,9 +157,6 @@ impl<T: Tables> Entry<'_, '_, T> {
 
     /// Removes and returns the minimum hold of a claim that leaves its queue.
     pub(super) fn take_queued_hold(&mut self, claim: &ClaimRef) -> Result<Option<u64>, Fault> {
-        if !self.has_hold_tables() {
-            return Ok(None);
-        }
         let min_hold_ms = self.rows.read(Table::QueuedHold, &key::claim(claim))?;
         if min_hold_ms.is_some() {
             self.rows.delete(Table::QueuedHold, key::claim(claim));
@@ -199,8 +193,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         if until <= self.meta.time {
             return Ok(());
         }
-        // Below that level, a member may run a build without the table, and all members must write the same rows.
-        if !self.has_hold_tables() {
+        if earlier::holds_by_lock_delay(self.meta.level) {
             return self.delay_lock(&claim_ref.lock, lock, until);
         }
 

@@ -7,9 +7,10 @@
 use std::collections::BTreeMap;
 
 use crate::LockName;
+use crate::domain::earlier;
 use crate::domain::entry::Entry;
 use crate::domain::locks::claim::Claim;
-use crate::domain::{ClaimRef, EndReason, Fault, Level, LockMode, LockRef, Tables};
+use crate::domain::{ClaimRef, EndReason, Fault, LockMode, LockRef, Tables};
 
 /// The results of earlier lookups, which are valid until a maintenance hold begins or ends. A set is met in up to 64 queues,
 /// and the sets in one queue often have the same locks.
@@ -26,7 +27,7 @@ impl<T: Tables> Entry<'_, '_, T> {
     }
 
     fn may_suspend(&self) -> bool {
-        self.meta.level >= Level::SUSPENSION && self.meta.counters.lock_delays > 0
+        !earlier::suspends_no_sets(self.meta.level) && self.meta.counters.lock_delays > 0
     }
 
     /// Returns whether a queued claim is part of a suspended set.

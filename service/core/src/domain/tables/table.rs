@@ -37,7 +37,7 @@ pub enum Table {
     LockDelay = 0x0d,
     /// (namespace, key) → the newest version's metadata, absent when deleted.
     ConfigHead = 0x0e,
-    /// (namespace, key, revision) → a version or a delete, with its bytes. From level 5 on, the revisions of several instead.
+    /// (namespace, key, revision) → the revisions of several versions, or one whole version from below level 5.
     ConfigVersion = 0x0f,
     /// Scope → idempotency record.
     Replay = 0x10,
@@ -45,7 +45,7 @@ pub enum Table {
     ReplayAge = 0x11,
     /// Node id → permanently removed node.
     RemovedNode = 0x12,
-    /// (revision, namespace, key) → (): config changes, for watches. From level 5 on, only those that create a key.
+    /// (revision, namespace, key) → (): the changes that create a key, and all from below level 5, for watches.
     ConfigChange = 0x13,
     /// (revision, namespace, key) → the version that this revision superseded, while that is kept.
     Superseded = 0x14,
@@ -55,7 +55,7 @@ pub enum Table {
     SessionKey = 0x16,
     /// (revision, ordinal) → a lock or session event from below level 5, for watches.
     Event = 0x17,
-    /// (class, name) → the policy's revision, a record, or the keys of an issuer. From here on, tables need level 2.
+    /// (class, name) → the policy's revision, a record, or the keys of an issuer.
     Policy = 0x18,
     /// Session id → the subject that owns the live or ended session.
     SessionOwner = 0x19,
@@ -75,11 +75,11 @@ pub enum Table {
     Schemas = 0x20,
     /// (namespace, prefix) → a schema.
     SchemaDocument = 0x21,
-    /// Namespace name → the revision of the last compaction by an etcd client. From here on, tables need level 3.
+    /// Namespace name → the revision of the last compaction by an etcd client.
     EtcdFloor = 0x22,
     /// Node id → the URL at which the member serves etcd clients.
     EtcdMember = 0x23,
-    /// Namespace name → its retention, and one row for the cluster. From here on, tables need level 4.
+    /// Namespace name → its retention, and one row for the cluster.
     Retention = 0x24,
     /// Namespace name → its compacted revision. Like the history, it outlives the namespace.
     Compacted = 0x25,
@@ -105,7 +105,7 @@ pub enum Table {
     DueContainer = 0x2f,
     /// The id of a ZooKeeper session → its password and its connection.
     TreeSession = 0x30,
-    /// (namespace, lock) → the holds of a closed lock. From here on, tables need level 5.
+    /// (namespace, lock) → the holds of a closed lock.
     Hold = 0x31,
     /// (namespace, lock, claim) → the minimum hold that a queued claim has asked for.
     QueuedHold = 0x32,

@@ -2,7 +2,7 @@
 
 use super::CheckedStore;
 use super::golden_level_4::assert_pinned;
-use crate::domain::{Command, KeyFingerprint, Level};
+use crate::domain::{Command, KeyFingerprint};
 
 const fn set_key(byte: u8) -> Command {
     Command::SetEncryptionKey { fingerprint: KeyFingerprint([byte; 8]) }
@@ -10,7 +10,11 @@ const fn set_key(byte: u8) -> Command {
 
 #[test]
 fn the_command_and_its_row_are_as_pinned() {
-    assert_pinned(CheckedStore::founded(), [set_key(7)].into_iter(), include_str!("encryption_level_5.txt"));
+    assert_pinned(
+        CheckedStore::founded_at(1),
+        [set_key(7)].into_iter(),
+        include_str!("encryption_level_5.txt"),
+    );
 }
 
 #[test]
@@ -22,5 +26,5 @@ fn the_last_key_counts_and_takes_no_revision() {
     store.apply_all([set_key(1), set_key(0xab)]);
 
     assert_eq!(store.view().encryption_key().unwrap().unwrap().to_string(), "abababababababab");
-    assert_eq!((store.machine.meta().revision, store.machine.meta().level), (revision, Level::HOLDS));
+    assert_eq!(store.machine.meta().revision, revision);
 }

@@ -154,7 +154,7 @@ fn outcomes() -> Vec<Outcome> {
 
 #[test]
 fn every_format_of_level_2_is_as_it_is_pinned() {
-    let mut store = CheckedStore::founded();
+    let mut store = CheckedStore::founded_at(2);
     let mut lines = Vec::new();
     let mut proposals: Vec<_> = commands().into_iter().map(|command| store.proposal(command, None)).collect();
     proposals.last_mut().unwrap().replay = Some(scope(9));

@@ -60,7 +60,7 @@ fn commands() -> [EtcdCommand; 6] {
 
 #[test]
 fn every_format_of_level_3_is_as_it_is_pinned() {
-    let mut store = CheckedStore::founded();
+    let mut store = CheckedStore::founded_at(3);
     let mut batch = store.machine.batch(&store.tables);
     batch.note_membership(&[leader().node].into()).unwrap();
     let changes = batch.finish();

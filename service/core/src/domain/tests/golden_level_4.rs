@@ -1,16 +1,16 @@
 //! The bytes that cluster level 4 adds, pinned in `level_4.txt`: proposals, outcomes, and the rows that apply writes.
 
-use super::golden::hex;
+use super::golden::{hex, unhex};
 use super::releases::command;
 use super::{CheckedStore, config_key, default_ns, put, rev};
 use crate::domain::{
-    ClaimRef, Command, Erase, EraseCursor, HistoryCommand, KeySpan, NewRelease, Proposal, ReleaseAction,
-    Retention, RolloutAction, RolloutStep, Trim,
+    ClaimRef, Command, Erase, EraseCursor, HistoryCommand, KeySpan, LEVEL, NewRelease, Proposal,
+    ReleaseAction, Retention, RolloutAction, RolloutStep, Trim,
 };
 
 #[test]
 fn every_format_of_level_4_is_as_it_is_pinned() {
-    let mut store = CheckedStore::founded();
+    let mut store = CheckedStore::founded_at(1);
     store.apply_all(["1", "2", "3", "4"].map(|value| put("a/b", value)));
     let retention = Some(Retention {
         versions: Some(2),
@@ -62,10 +62,12 @@ fn every_format_of_level_4_is_as_it_is_pinned() {
     assert_pinned(store, commands, include_str!("level_4.txt"));
 }
 
-/// Applies commands, and compares the bytes of their proposals, their outcomes and all rows.
+/// Applies commands at the levels of their pinned proposals, and compares the bytes of their proposals, their outcomes and all rows.
 pub(super) fn assert_pinned(mut store: CheckedStore, commands: impl Iterator<Item = Command>, pinned: &str) {
     let mut written = String::new();
+    let mut proposals = pinned.lines().filter_map(|line| line.strip_prefix("proposal = "));
     for command in commands {
+        store.level = proposals.next().map_or(LEVEL, |bytes| Proposal::level_of(&unhex(bytes)).unwrap());
         let proposal = store.proposal(command, None);
         assert_eq!(Proposal::decode(&proposal.encode()).as_ref(), Ok(&proposal));
         let outcome = postcard::to_stdvec(&store.apply_proposal(&proposal).outcome).unwrap();

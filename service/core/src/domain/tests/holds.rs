@@ -2,11 +2,10 @@
 
 use super::golden_level_4::assert_pinned;
 use super::{
-    CheckedStore, claim_ref, create_delayed, grants, id, lock_ref, put_guarded, queue_own, release, try_lock,
-    try_own,
+    CheckedStore, claim_ref, create_delayed, grants, id, lock_ref, queue_own, release, try_lock, try_own,
 };
 use crate::FencingToken;
-use crate::domain::{Acquire, Applied, Command, Level, LockCommand, LockMode, Maintenance, Rejection};
+use crate::domain::{Acquire, Applied, Command, LockCommand, LockMode, Maintenance, Rejection};
 
 fn acquire_of(command: Command) -> Acquire {
     let Command::Acquire(acquire) = command else { panic!("{command:?}") };
@@ -27,7 +26,7 @@ fn close(by: &str, for_ms: u64) -> Command {
     Command::Lock(LockCommand::Close(maintenance))
 }
 
-fn force(token: FencingToken) -> Command {
+pub(super) fn force(token: FencingToken) -> Command {
     Command::ForceRelease { lock: lock_ref("l"), token, reason: String::new() }
 }
 
@@ -120,17 +119,6 @@ fn a_downgrade_admits_the_readers_before_the_next_writer() {
 }
 
 #[test]
-fn a_name_needs_the_level_that_can_decode_it() {
-    for (name, level) in [("a/b", 1), ("a b", 4), ("/a", 5), ("a//b", 5), ("a/", 5), ("a/../b", 5)] {
-        for command in [try_own(name, "c"), release(name, "c"), put_guarded("k", "v", name, 1)] {
-            assert_eq!(command.level(), Level(level), "{command:?}");
-        }
-        let hold = Command::HoldLock { claim: claim_ref(name, "c"), min_hold_ms: 1 };
-        assert_eq!(hold.level(), Level(level.max(4)));
-    }
-}
-
-#[test]
 fn every_format_of_level_5_is_as_it_is_pinned() {
     let commands = [
         create_delayed("s", 5),
@@ -142,5 +130,5 @@ fn every_format_of_level_5_is_as_it_is_pinned() {
         downgrade("b"),
         forfeit(),
     ];
-    assert_pinned(CheckedStore::founded(), commands.into_iter(), include_str!("level_5.txt"));
+    assert_pinned(CheckedStore::founded_at(1), commands.into_iter(), include_str!("level_5.txt"));
 }

@@ -24,7 +24,7 @@ use crate::domain::sessions::session::Session;
 use crate::domain::sessions::session_claims::group_of;
 use crate::domain::sessions::tombstone::{Age, AgedItem, ClaimTombstone, SessionTombstone};
 use crate::domain::{
-    Acquire, AcquireSet, ChangeNote, ClaimRef, Command, DeleteConfig, EndReason, IfHeld, Level, LockMode,
+    Acquire, AcquireSet, ChangeNote, ClaimRef, Command, DeleteConfig, EndReason, FLOOR, IfHeld, LockMode,
     LockRef, MemoryTables, Meta, Precondition, Proclaim, PutConfig, Success, Table, tables::key,
     tables::record,
 };
@@ -111,8 +111,9 @@ impl RawTables {
 }
 
 /// A state with everything in it: holders, waits, delays, tombstones of each kind, idle locks, versions and records.
+/// The versions are whole rows, which a test can edit.
 fn sound() -> MemoryTables {
-    let mut store = CheckedStore::founded();
+    let mut store = CheckedStore::founded_at(1);
     store.outcome(create_delayed("a", 500)).unwrap();
     store.session("b");
     store.outcome(try_lock("held", "x", "a")).unwrap();
@@ -159,6 +160,7 @@ fn sound() -> MemoryTables {
     let content_type = String::new();
     let proclaim = Proclaim { election: election(), token, value, content_type };
     store.outcome(Command::Proclaim(proclaim)).unwrap();
+    store.level = FLOOR;
     store.run(put_record("u", binding("u", "user")));
     store.apply_keyed(scope(2), by("u", create("of-u"))).outcome.unwrap();
     let mut batch = store.machine.batch(&store.tables);
@@ -294,7 +296,7 @@ fn break_one(invariant: Invariant, rows: &mut RawTables) {
             rows.edit(Table::ConfigHead, key, |head: &mut ConfigHead| head.window = rev(8));
         }
         Invariant::PrunableIndexed => rows.put(Table::Prunable, by_revision(8, "k"), &()),
-        Invariant::ChangesIndexed => rows.delete(Table::ConfigChange, by_revision(8, "k")),
+        Invariant::ChangesIndexed => rows.delete(Table::ConfigChange, by_revision(7, "k")),
         Invariant::KeyIsOwned => {
             let row = key::session_key(&id("a"), &default_ns(), &config_key("owned"));
             rows.delete(Table::SessionKey, row);
@@ -322,7 +324,6 @@ fn break_one(invariant: Invariant, rows: &mut RawTables) {
         Invariant::ReplayCharged => {
             rows.delete(Table::AccountReplay, key::account_replay(&subject("u").account(), 1))
         }
-        Invariant::TablesWithinLevel => rows.meta(|meta| meta.level = Level::FIRST),
         Invariant::NoteCounted => rows.put(
             Table::Note,
             key::revision_prefix(rev(17)),
@@ -332,7 +333,6 @@ fn break_one(invariant: Invariant, rows: &mut RawTables) {
             rows.put(Table::Rollout, key::text_prefix(&default_ns(), "a"), &(default_ns(), "a"))
         }
         Invariant::VersionListed => {
-            rows.meta(|meta| meta.level = Level::HOLDS);
             rows.put(Table::Conversion, key::CONVERSION.to_vec(), &crate::domain::versions::Conversion::Done);
         }
         Invariant::TreeWhole => rows.put(Table::ZnodeChildren, key::text_prefix(&default_ns(), "/"), &"a/"),
@@ -366,7 +366,7 @@ fn each_broken_invariant_is_reported_and_no_other() {
 #[test]
 fn invariants_are_numbered_without_gaps() {
     let numbers: Vec<u8> = Invariant::ALL.iter().map(|invariant| invariant.number()).collect();
-    assert_eq!(numbers, (1..=49).collect::<Vec<u8>>());
+    assert_eq!(numbers, (1..=48).collect::<Vec<u8>>());
 }
 
 #[test]

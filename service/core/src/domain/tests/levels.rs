@@ -39,7 +39,6 @@ fn a_raised_state_loads_only_in_a_build_that_supports_its_level() {
     assert_eq!((meta.level, meta.revision), (NEXT, revision));
     assert_eq!(Machine::load_up_to(&tables, NEXT).unwrap().meta(), &meta);
     assert_eq!(Machine::load(&tables).unwrap_err(), TOO_HIGH);
-    // The first release checks nothing else at startup.
     assert_eq!(tables.get(Table::Meta, key::META).unwrap().unwrap()[0], NEXT.format());
 }
 

@@ -3,8 +3,11 @@
 mod access;
 mod claims;
 mod config;
+mod earlier;
+mod earlier_compaction;
 mod encryption;
 mod erase;
+mod etcd_import;
 mod expiry;
 mod golden;
 mod golden_level_2;
@@ -44,9 +47,9 @@ use std::collections::BTreeMap;
 
 use crate::domain::invariants::check;
 use crate::domain::{
-    Acquire, Applied, Change, ClaimOwner, ClaimRef, Command, Expire, Guard, IfHeld, LockMode, LockRef,
-    Machine, MemoryTables, Outcome, Precondition, Proposal, PutConfig, ReplayKey, SessionRef, SessionSpec,
-    Settings, View, WaitRef,
+    Acquire, Applied, Change, ClaimOwner, ClaimRef, Command, Expire, FLOOR, Guard, IfHeld, Level, LockMode,
+    LockRef, Machine, MemoryTables, Outcome, Precondition, Proposal, PutConfig, ReplayKey, SessionRef,
+    SessionSpec, Settings, View, WaitRef,
 };
 use crate::{
     ClaimId, ConfigKey, FencingToken, LeaderId, LockName, LogTime, NamespaceName, NodeId, Revision,
@@ -64,6 +67,8 @@ struct CheckedStore {
     tables: MemoryTables,
     machine: Machine,
     now_ms: u64,
+    /// The level of its proposals.
+    level: Level,
 }
 
 impl CheckedStore {
@@ -71,7 +76,7 @@ impl CheckedStore {
     fn unfounded() -> Self {
         let tables = MemoryTables::default();
         let machine = Machine::load(&tables).unwrap();
-        Self { tables, machine, now_ms: 0 }
+        Self { tables, machine, now_ms: 0, level: FLOOR }
     }
 
     /// A store with its default settings, at revision 1.
@@ -80,10 +85,20 @@ impl CheckedStore {
     }
 
     fn with(settings: Settings) -> Self {
-        let mut store = Self::unfounded();
+        Self::at_level(FLOOR, settings)
+    }
+
+    /// A store that replays the log of a cluster of this level.
+    fn at_level(level: Level, settings: Settings) -> Self {
+        let mut store = Self { level, ..Self::unfounded() };
         let found = Command::Found { cluster_id: "cluster".to_owned(), history_id: 7, settings };
         assert_eq!(store.apply(found).revision, rev(1));
         store
+    }
+
+    /// A store of this level with the default settings.
+    fn founded_at(level: u32) -> Self {
+        Self::at_level(Level(level), Settings::default())
     }
 
     fn at(&mut self, now_ms: u64) -> &mut Self {
@@ -92,7 +107,7 @@ impl CheckedStore {
     }
 
     fn proposal(&self, command: Command, replay: Option<ReplayKey>) -> Proposal {
-        Proposal { level: command.level(), time: LogTime::from_ms(self.now_ms), replay, command }
+        Proposal { level: self.level, time: LogTime::from_ms(self.now_ms), replay, command }
     }
 
     fn apply(&mut self, command: Command) -> Applied {

@@ -23,7 +23,7 @@ fn raise(revision: u64) -> Command {
 #[test]
 fn the_commands_and_their_row_are_as_pinned() {
     let commands = [raise(900), quiet(30_000), create("a"), RETIRE, create("a"), RESUME, RETIRE];
-    assert_pinned(CheckedStore::founded(), commands.into_iter(), include_str!("operating_level_5.txt"));
+    assert_pinned(CheckedStore::founded_at(1), commands.into_iter(), include_str!("operating_level_5.txt"));
 }
 
 #[test]

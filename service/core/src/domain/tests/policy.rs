@@ -7,7 +7,7 @@ use crate::access::{
     AccessChange, Actor, Issuer, KeySet, KeySource, Kind, Principal, Record, Requester, Revocation, Spec,
     Subject, Token, TokenDigest, authorize,
 };
-use crate::domain::{Change, Command, Level, Rejection, Success};
+use crate::domain::{Change, Command, Rejection, Success};
 use crate::limits::PAGE_ROWS_MAX;
 
 fn token(number: u8) -> Spec {
@@ -36,10 +36,9 @@ fn invalid(store: &mut CheckedStore, command: Command) -> String {
 }
 
 #[test]
-fn a_change_raises_the_level_and_takes_a_revision_if_it_has_an_effect() {
+fn a_change_takes_a_revision_if_it_has_an_effect() {
     let mut store = CheckedStore::founded();
     store.run(put("k", "v"));
-    assert_eq!(store.machine.meta().level, Level::FIRST);
     let changed =
         |revision: Option<u64>, existed| Success::AccessChanged { revision: revision.map(rev), existed };
     let first = store.apply(put_record("a", binding("a", "user")));
@@ -47,7 +46,6 @@ fn a_change_raises_the_level_and_takes_a_revision_if_it_has_an_effect() {
         (first.outcome, &first.events[0].change),
         (Ok(changed(Some(3), false)), &Change::PolicyChanged)
     );
-    assert_eq!(store.machine.meta().level, Level::ACCESS);
     assert_eq!(store.run(put_record("a", binding("a", "user"))), changed(None, true));
     assert_eq!(store.run(put_record("a", binding("a", "viewer"))), changed(Some(4), true));
     assert_eq!(store.run(delete_record(Kind::Role, "a")), changed(None, false));

@@ -2,13 +2,13 @@
 
 use super::access::{by, requester};
 use super::{CheckedStore, config_key, default_ns, put, rev};
+use crate::Revision;
 use crate::access::{Actor, Denial, QuotaLimits, Requester};
 use crate::domain::{
-    Annotation, BatchLimit, BatchOutcome, BatchValue, ChangeNote, Command, Compact, Rejection,
-    RollbackPrefix, Success, WriteBatch,
+    Annotation, BatchLimit, BatchOutcome, BatchValue, ChangeNote, Command, HistoryCommand, Rejection,
+    RollbackPrefix, Success, Trim, WriteBatch,
 };
 use crate::limits::{BATCH_BYTES_MAX, BATCH_KEYS_MAX, PREFIX_SCAN_MAX, ROLLBACK_BYTES_MAX};
-use crate::{LogTime, Revision};
 
 pub(super) fn batch<K: AsRef<str>>(keys: impl IntoIterator<Item = K>, value: &str) -> WriteBatch {
     let value = value.to_owned().into();
@@ -127,29 +127,37 @@ fn only_the_growth_by_a_batch_or_a_rollback_counts_against_a_quota() {
 }
 
 #[test]
-fn a_note_is_kept_until_the_last_version_of_its_revision_is_compacted() {
+fn a_note_is_kept_until_the_last_version_of_its_revision_is_trimmed() {
     let mut store = CheckedStore::with_users(&["a"]);
     let note = |store: &CheckedStore, revision| store.view().change_note(revision).unwrap();
     let expected = |caller: Option<&str>, message: &str| {
         Some(ChangeNote { caller: caller.map(str::to_owned), message: message.to_owned() })
     };
-    let compact = Command::Compact(Compact { superseded_before: LogTime::ZERO, history_bytes: 0, rows: 100 });
+    let trim = |store: &mut CheckedStore| {
+        let keys = ["k0", "k1"].map(|key| (config_key(key), store.machine.meta().revision)).into();
+        store.run(Command::History(HistoryCommand::Trim(Trim {
+            namespace: default_ns(),
+            keys,
+            keep: 0,
+            generation: 0,
+        })));
+    };
     let first = store.apply(by("a", with_message(numbered("k", 2, "1"), "deploy"))).revision;
     assert_eq!(store.apply(with_message(numbered("k", 2, "1"), "no change")).revision, first);
     let anonymous = store.apply(put("k0", "2")).revision;
     assert_eq!(note(&store, anonymous), None);
-    store.run(compact.clone());
+    trim(&mut store);
     assert_eq!(note(&store, first), expected(Some("sa:team/a"), "deploy"));
 
     let requester = Requester { actor: Actor::AdminToken, is_enforced: true };
     let last = store.apply(Command::As { requester, command: Box::new(delete_prefix("k")) }).revision;
     assert_eq!(note(&store, last), expected(Some("admin"), ""));
-    store.run(compact);
+    trim(&mut store);
     assert_eq!([note(&store, first), note(&store, last)], [None, None]);
 }
 
 #[test]
-fn a_write_without_a_message_stays_a_command_of_the_first_level() {
+fn a_write_without_a_message_is_not_wrapped() {
     assert_eq!(with_message(put("k", "v"), ""), put("k", "v"));
-    assert!(put("k", "v").level() < with_message(put("k", "v"), "why").level());
+    assert_ne!(with_message(put("k", "v"), "why"), put("k", "v"));
 }

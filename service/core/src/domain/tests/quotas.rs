@@ -108,10 +108,11 @@ fn admins_unlimited_accounts_and_unenforced_requests_are_counted_but_not_limited
 
 #[test]
 fn keys_from_before_level_2_are_counted_in_slices_while_they_change() {
-    let mut store = CheckedStore::founded();
+    let mut store = CheckedStore::founded_at(1);
     let slice = COUNTED_KEYS_PER_ENTRY_MAX as u64;
     let keys = 2 * COUNTED_KEYS_PER_ENTRY_MAX as u64 + 10;
     store.apply_all((0..keys).map(|number| put(&format!("{number:04}"), "v")));
+    store.level = crate::domain::FLOOR;
     store.run(put_record("a", binding("a", "user")));
     assert_eq!(store.bytes(), 5 * slice);
     store.run(put("0000", "vv"));

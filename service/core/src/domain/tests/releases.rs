@@ -118,7 +118,7 @@ fn only_the_versions_under_a_prefix_decide_whether_its_history_is_complete() {
 
 #[test]
 fn every_format_of_rollouts_at_level_5_is_as_it_is_pinned() {
-    let mut store = CheckedStore::founded();
+    let mut store = CheckedStore::founded_at(4);
     store.publish("1");
     let revision = store.publish("2").revision;
     let recorded = |action| {

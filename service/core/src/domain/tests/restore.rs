@@ -16,7 +16,7 @@ use crate::{NodeId, Revision};
 
 const FIRST: u64 = 5_000;
 
-fn lineage() -> Lineage {
+pub(super) fn lineage() -> Lineage {
     let member = NodeId::new(99).unwrap();
     Lineage {
         also_replaces: None,

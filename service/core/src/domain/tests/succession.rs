@@ -10,7 +10,7 @@ use super::{
     try_lock, try_own,
 };
 use crate::domain::{
-    Command, Compact, HandOver, HistoryCommand, NewHistory, OperatingCommand, Rejection, RestoreKind,
+    Command, Compact, FLOOR, HandOver, HistoryCommand, NewHistory, OperatingCommand, Rejection, RestoreKind,
     SessionSpec, SessionState, SuccessionCommand, SuccessionRejection, Successor, TakeOver, Trim,
 };
 use crate::limits::{EXPIRE_SESSIONS_MAX, KEY_TTL_SESSION_NAME};
@@ -87,7 +87,7 @@ fn the_commands_and_their_row_are_as_pinned() {
         take_over("us", 7, None),
         take_over("eu", 8, FORCED),
     ];
-    assert_pinned(CheckedStore::founded(), commands.into_iter(), include_str!("succession_level_6.txt"));
+    assert_pinned(CheckedStore::founded_at(1), commands.into_iter(), include_str!("succession_level_6.txt"));
 }
 
 #[test]
@@ -148,13 +148,18 @@ fn a_forced_takeover_ends_all_sessions_in_one_entry_and_gives_up_the_named_succe
 }
 
 #[test]
-fn a_restore_records_its_predecessor_only_at_the_level_of_that_record() {
-    for has_level in [false, true] {
-        let mut store = CheckedStore::founded();
-        store.apply_all(has_level.then_some(limit(None)));
-        let expected = Vec::from_iter(has_level.then(|| (cluster_id(&store), false)));
+fn a_restore_of_a_copy_of_any_level_reaches_the_floor_and_records_its_predecessor_and_revisions() {
+    for level in 1..=FLOOR.0 {
+        let mut store = CheckedStore::founded_at(level);
+        store.apply_all([put("app/a", "one"), put("app/a", "two"), try_own("lock", "x")]);
+        let old = cluster_id(&store);
         restore_as(&mut store, RestoreKind::Backup);
-        assert_eq!(predecessors(&store), expected);
+        assert_eq!((store.machine.meta().level, predecessors(&store)), (FLOOR, vec![(old, false)]));
+        store.outcome(rollback("app/", rev(2))).unwrap();
+        assert_eq!(
+            store.view().config_get(&default_ns(), &config_key("app/a")).unwrap().unwrap().value,
+            "one"
+        );
     }
 }
 
@@ -172,10 +177,10 @@ fn the_limit_of_leases_counts_the_lock_delay_but_not_a_key_that_only_expires() {
     store.apply_all([limit(None), create_delayed("b", 1)]);
 }
 
-/// Returns a store of this level whose prefix `app/` has changed after the returned revision.
+/// Returns a store whose prefix `app/` has changed after the returned revision.
 fn with_changed_prefix() -> (CheckedStore, Revision) {
     let mut store = CheckedStore::founded();
-    store.apply_all([limit(None), put("app/a", "one"), put("app/b", "one")]);
+    store.apply_all([put("app/a", "one"), put("app/b", "one")]);
     let good = store.view().meta().unwrap().revision;
     store.apply_all([put("app/a", "two"), delete("app/b"), put("app/c", "two")]);
     (store, good)

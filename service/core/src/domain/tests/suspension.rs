@@ -7,8 +7,8 @@ use super::{
     try_lock, try_own,
 };
 use crate::domain::{
-    AcquireSet, Applied, Change, Command, EndReason, IfHeld, Level, LockCommand, LockMode, LockSetState,
-    Maintenance, Proposal, Rejection,
+    AcquireSet, Applied, Change, Command, EndReason, IfHeld, LockCommand, LockMode, LockSetState,
+    Maintenance, Rejection,
 };
 use crate::limits::{DEADLOCK_VISITED_MAX, LOCK_SET_MAX, PASSED_SETS_MAX};
 use crate::testing::Random;
@@ -16,9 +16,8 @@ use crate::{ClaimId, SessionId};
 
 const SESSIONS: [&str; 4] = ["s", "t", "u", "v"];
 
-fn store_at(level: Level) -> CheckedStore {
+fn with_sessions() -> CheckedStore {
     let mut store = CheckedStore::founded();
-    store.apply_batch(&[Proposal { level, ..store.proposal(Command::Tick, None) }]);
     store.apply_all(SESSIONS.map(create));
     store
 }
@@ -46,7 +45,7 @@ fn granted(applied: &Applied) -> Vec<String> {
 
 #[test]
 fn claims_pass_a_suspended_set_which_keeps_its_place() {
-    let mut store = store_at(Level::SUSPENSION);
+    let mut store = with_sessions();
     store.apply_all([close("a", 100), queue_set(&["a", "b"], "set", "s")]);
     assert_eq!(granted(&store.apply(try_own("b", "first"))), ["first"]);
     store.apply_all([queue_set(&["b", "c"], "second", "t"), queue_own("b", "third")]);
@@ -57,22 +56,8 @@ fn claims_pass_a_suspended_set_which_keeps_its_place() {
 }
 
 #[test]
-fn a_hold_frees_the_claims_behind_a_set_but_not_below_its_level() {
-    for (level, expected) in [(Level::HOLDS, &[][..]), (Level::SUSPENSION, &["behind"])] {
-        let mut store = store_at(level);
-        store.apply_all([
-            try_own("a", "holder"),
-            queue_set(&["a", "b", "c"], "set", "s"),
-            queue_own("b", "behind"),
-        ]);
-        assert_eq!(granted(&store.apply(close("a", 100))), expected);
-        assert_eq!(granted(&store.apply(try_own("c", "behind"))), expected);
-    }
-}
-
-#[test]
 fn a_minimum_hold_suspends_no_set() {
-    let mut store = store_at(Level::SUSPENSION);
+    let mut store = with_sessions();
     let hold = Command::HoldLock { claim: claim_ref("a", "job"), min_hold_ms: 100 };
     store.apply_all([try_own("a", "job"), hold, release("a", "job"), queue_set(&["a", "b"], "set", "s")]);
     assert!(matches!(store.refusal(try_own("b", "late")), Rejection::LockHeld { .. }));
@@ -81,7 +66,7 @@ fn a_minimum_hold_suspends_no_set() {
 #[test]
 fn a_suspended_set_causes_no_deadlock_and_gives_way_if_it_resumes_into_one() {
     for (is_lifted, has_cycle) in [(false, false), (false, true), (true, false), (true, true)] {
-        let mut store = store_at(Level::SUSPENSION);
+        let mut store = with_sessions();
         store.apply_all([close("a", 100), try_own("c", "holder"), queue_set(&["a", "b", "c"], "set", "s")]);
         store.apply_all([try_lock("b", "outer", "t"), queue("c", "inner", "t")]);
         store.apply_all((!has_cycle).then(|| release("c", "holder")));
@@ -101,7 +86,7 @@ fn a_cycle_through_a_suspended_set_counts_only_at_its_closed_lock() {
     for (held, is_deadlock) in [("a", true), ("b", false)] {
         let waits = [queue_set(&["a", "b"], "set", "s"), queue("c", "inner", "t")];
         for first in 0..2 {
-            let mut store = store_at(Level::SUSPENSION);
+            let mut store = with_sessions();
             store.apply_all([
                 try_lock(held, "outer", "t"),
                 try_lock("c", "own", "s"),
@@ -126,7 +111,7 @@ fn a_set_that_is_only_behind_a_deadlocked_one_stays() {
             queue("d", "also", "s"),
         ],
     ] {
-        let mut store = store_at(Level::SUSPENSION);
+        let mut store = with_sessions();
         store.apply_all([
             close("a", 100),
             queue_set(&["a", "b"], "first", "s"),
@@ -139,7 +124,7 @@ fn a_set_that_is_only_behind_a_deadlocked_one_stays() {
 
 #[test]
 fn sets_that_are_too_many_to_check_do_not_resume_into_a_deadlock() {
-    let mut store = store_at(Level::SUSPENSION);
+    let mut store = with_sessions();
     let names: Vec<_> = (0..LOCK_SET_MAX).map(|number| number.to_string()).collect();
     let locks: Vec<_> = names.iter().map(String::as_str).collect();
     // The check visits each part twice: in its session, and in its queue.
@@ -152,7 +137,7 @@ fn sets_that_are_too_many_to_check_do_not_resume_into_a_deadlock() {
 
 #[test]
 fn a_claim_passes_a_limited_number_of_sets() {
-    let mut store = store_at(Level::SUSPENSION);
+    let mut store = with_sessions();
     store.apply_all([close("a", 100)]);
     let names = (0..=PASSED_SETS_MAX).map(|number| format!("s{number}"));
     store.apply_all(names.flat_map(|name| [create(&name), queue_set(&["a", "b"], &name, &name)]));
@@ -218,7 +203,7 @@ fn random_holds_keep_the_order_and_leave_no_idle_waiter_and_no_deadlock() {
     let mut passes = 0;
     for seed in 0..150 {
         let mut random = Random::new(seed);
-        let mut store = store_at(Level::SUSPENSION);
+        let mut store = with_sessions();
         let mut observed = ObservedLocks::default();
         let mut releases = Vec::new();
         for step in 0..20 {

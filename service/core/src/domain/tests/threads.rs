@@ -16,7 +16,10 @@ fn holding<'c>(claims: impl IntoIterator<Item = &'c str>, command: Command) -> C
 
 /// Session `s` holds `x` with the claim `sx`, and session `t` holds `y` with `ty`.
 fn two_holders() -> CheckedStore {
-    let mut store = CheckedStore::founded();
+    with_two_holders(CheckedStore::founded())
+}
+
+fn with_two_holders(mut store: CheckedStore) -> CheckedStore {
     store.apply_all([create("s"), create("t"), try_lock("x", "sx", "s"), try_lock("y", "ty", "t")]);
     store
 }
@@ -31,7 +34,11 @@ fn cycle(store: &mut CheckedStore, command: Command) -> Vec<String> {
 #[test]
 fn the_command_and_its_rows_are_as_pinned() {
     let commands = [holding(["sx"], queue("y", "sy", "s")), holding([], queue_set(&["x", "y"], "set", "t"))];
-    assert_pinned(two_holders(), commands.into_iter(), include_str!("threads_level_6.txt"));
+    assert_pinned(
+        with_two_holders(CheckedStore::founded_at(1)),
+        commands.into_iter(),
+        include_str!("threads_level_6.txt"),
+    );
 }
 
 #[test]

@@ -4,26 +4,29 @@ use super::golden_level_4::assert_pinned;
 use super::{CheckedStore, default_ns, leader, put, rev};
 use crate::access::Actor;
 use crate::domain::{
-    Command, ImportStep, ImportedZnode, KEY_ROWS_MAX, LEVEL, Level, Proposal, Rejection, SessionCredential,
-    SetSchema, Success, Table, TreeAction, TreeCommand, TreeRejection, ZnodeAccess, ZnodeOp, ZnodeRead,
-    ZnodeView,
+    Command, ImportStep, ImportedZnode, KEY_ROWS_MAX, LEVEL, Rejection, SessionCredential, SetSchema,
+    Success, Table, TreeAction, TreeCommand, TreeRejection, ZnodeAccess, ZnodeOp, ZnodeRead, ZnodeView,
 };
 use crate::znode::{Acl, Code, Identity, Stat, flags};
 use crate::{LogTime, SessionId};
 
-const CONNECT: TreeAction = TreeAction::Connect { timeout_ms: 4_000, password_hash: [1; 32] };
+pub(super) const CONNECT: TreeAction = TreeAction::Connect { timeout_ms: 4_000, password_hash: [1; 32] };
 
-fn command(action: TreeAction) -> Command {
+pub(super) fn command(action: TreeAction) -> Command {
     Command::Tree(TreeCommand { namespace: default_ns(), unix_ms: 1_000_000, action })
 }
 
 fn connected() -> CheckedStore {
-    let mut store = CheckedStore::founded();
+    connected_at(LEVEL.0)
+}
+
+fn connected_at(level: u32) -> CheckedStore {
+    let mut store = CheckedStore::founded_at(level);
     store.apply_all([TreeAction::Create, CONNECT].map(command));
     store
 }
 
-fn write(ops: impl IntoIterator<Item = ZnodeOp>) -> Command {
+pub(super) fn write(ops: impl IntoIterator<Item = ZnodeOp>) -> Command {
     let identities = vec![Identity::new("digest", "a:b")];
     let requests = vec![ops.into_iter().collect()];
     command(TreeAction::Write { session: 3, connection: rev(3), identities, requests })
@@ -54,7 +57,7 @@ fn add(import: u64, paths: impl IntoIterator<Item = String>, is_last: bool) -> C
     command(TreeAction::Import(ImportStep::Add { import: rev(import), znodes, is_last }))
 }
 
-fn children(store: &CheckedStore, path: &str) -> Result<ZnodeView, Code> {
+pub(super) fn children(store: &CheckedStore, path: &str) -> Result<ZnodeView, Code> {
     store
         .view()
         .read_znode(&default_ns(), &ZnodeAccess::SERVER, ZnodeRead::Children, path, &mut (1 << 20))
@@ -160,11 +163,11 @@ fn every_format_of_a_tree_is_as_it_is_pinned() {
     let later =
         [begin(8), add(9, [path()], true), write(ops), write([delete("/b")]), resume(1, 2), put("a", "")];
     let first = [TreeAction::Create, CONNECT, TreeAction::DeleteContainers].map(command);
-    assert_pinned(CheckedStore::founded(), first.into_iter().chain(later), include_str!("trees.txt"));
+    assert_pinned(CheckedStore::founded_at(1), first.into_iter().chain(later), include_str!("trees.txt"));
 }
 
 #[test]
-fn tokens_and_certificates_need_level_5_and_are_as_they_are_pinned() {
+fn tokens_and_certificates_are_as_they_are_pinned() {
     let credential = |expires_ms| SessionCredential::new(Actor::AdminToken, expires_ms, Some([2; 32]));
     let open = |session| {
         command(TreeAction::Open {
@@ -179,16 +182,7 @@ fn tokens_and_certificates_need_level_5_and_are_as_they_are_pinned() {
     let acl = vec![Acl { permissions: Acl::ALL, identity: Identity::new("x509", "CN=a") }];
     let set_acl = write([ZnodeOp::SetAcl { path: "/".to_owned(), acl, version: -1 }]);
     let commands = [open(1 << 62), open(1 << 62), open(77), identify, set_acl];
-    assert!(commands.iter().all(|command| command.level() == Level::HOLDS));
-    assert_pinned(connected(), commands.into_iter(), include_str!("trees_level_5.txt"));
-}
-
-#[test]
-fn only_a_request_that_level_4_could_not_take_needs_level_5() {
-    let set = |bytes| {
-        write([ZnodeOp::SetData { path: "/".to_owned(), data: Some(vec![0; bytes].into()), version: -1 }])
-    };
-    assert_eq!([4_000_000, 4 << 20].map(|bytes| set(bytes).level()), [Level::HISTORY, Level::HOLDS]);
+    assert_pinned(connected_at(4), commands.into_iter(), include_str!("trees_level_5.txt"));
 }
 
 /// A full disk admits a command by this number.
@@ -197,11 +191,11 @@ fn an_ephemeral_znode_changes_a_known_number_of_rows_with_its_name() {
     let name = "n".repeat(1_000);
     let has_name = |bytes: &[u8]| bytes.windows(name.len()).any(|window| window == name.as_bytes());
     let mut counts = Vec::new();
-    for level in [Level::HISTORY, LEVEL] {
-        let mut store = connected();
+    for level in [4, LEVEL.0] {
+        let mut store = connected_at(level);
         let end = Command::EndSession { id: SessionId::zookeeper(3) };
         for command in [write([create(&format!("/{name}"), flags::EPHEMERAL)]), end] {
-            let proposal = Proposal { level, ..store.proposal(command, None) };
+            let proposal = store.proposal(command, None);
             let mut batch = store.machine.batch(&store.tables);
             batch.apply(leader(), &proposal).unwrap().outcome.unwrap();
             let changes = batch.finish();
@@ -262,8 +256,7 @@ fn only_one_tree_has_sessions() {
     let mut store = connected();
     let namespace = crate::NamespaceName::new("other").unwrap();
     let other = |action| Command::Tree(TreeCommand { namespace: namespace.clone(), unix_ms: 0, action });
-    // The TTL raises the level.
-    store.apply_all([write([create_ttl("/a", 1)]), other(TreeAction::Create)]);
+    store.apply_all([other(TreeAction::Create)]);
     assert_eq!(store.refusal(other(CONNECT)), Rejection::Tree(TreeRejection::OtherTreeInUse));
     store.apply_all([Command::EndSession { id: SessionId::zookeeper(3) }, other(CONNECT)]);
 }

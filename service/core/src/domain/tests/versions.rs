@@ -1,9 +1,9 @@
-//! The version log of cluster level 5. The property `layouts` compares its results with those of level 4.
+//! The version log. The property `layouts` compares its results with those of whole rows.
 
 use super::golden_level_4::assert_pinned;
 use super::retention::delete;
 use super::{CheckedStore, config_key, default_ns, put, rev};
-use crate::domain::{Command, HistoryCommand, Table, Trim, tables::key};
+use crate::domain::{Command, FLOOR, HistoryCommand, Table, Trim, tables::key};
 use crate::limits::CONVERT_BYTES_MAX;
 
 pub(super) const fn convert(rows: u64) -> Command {
@@ -12,7 +12,7 @@ pub(super) const fn convert(rows: u64) -> Command {
 
 #[test]
 fn the_rows_are_as_pinned() {
-    let mut store = CheckedStore::founded();
+    let mut store = CheckedStore::founded_at(1);
     store.apply_all([put("a", "1"), put("a", "2"), put("b", "1"), put("b", "2")]);
     let puts = (0..15).map(|_| put("a", "3"));
     let commands = [convert(3), put("c", "1"), delete("c")].into_iter().chain(puts);
@@ -48,9 +48,9 @@ fn a_write_and_its_later_deletion_change_no_row_among_older_ones_but_the_head() 
 #[test]
 fn a_step_of_the_conversion_is_bounded_in_rows_and_in_bytes() {
     for (versions, bytes, expected) in [(1_100, 1, 3), (9, CONVERT_BYTES_MAX / 2, 5)] {
-        let mut store = CheckedStore::founded();
+        let mut store = CheckedStore::founded_at(4);
         store.apply_all((0..versions).map(|_| put("a", &"v".repeat(bytes))));
-        assert_eq!(store.view().is_conversion_due(), Ok(false));
+        store.level = FLOOR;
         let steps = (1..).find(|_| {
             store.apply_all([convert(u64::MAX)]);
             !store.view().is_conversion_due().unwrap()

@@ -1,25 +1,20 @@
 //! The changes of config keys, in the order of their revisions.
 //!
-//! From level 5 on, a change that supersedes a version has no row in `ConfigChange`: its row in `Superseded` has the same key.
+//! A change that supersedes a version needs no row in `ConfigChange`: its row in `Superseded` has the same key.
 //! That row is deleted only when the compacted revision reaches it, and then the change cannot be watched anyway.
 
 use crate::domain::tables::key::KeyRange;
 use crate::domain::{Fault, Row, Table, Tables, View, tables::record};
 
-impl<T: Tables> View<'_, T> {
-    /// Returns the tables whose keys are the changes. A change can be in both.
-    pub(crate) fn change_tables(&self) -> Result<&'static [Table], Fault> {
-        if self.current_meta()?.has_version_log() {
-            return Ok(&[Table::Superseded, Table::ConfigChange]);
-        }
-        Ok(&[Table::ConfigChange])
-    }
+/// The tables whose keys are the changes. A change can be in both.
+pub(crate) const CHANGE_TABLES: [Table; 2] = [Table::Superseded, Table::ConfigChange];
 
+impl<T: Tables> View<'_, T> {
     /// Returns the first changes of a range. Only the keys of the rows have a meaning.
     pub(crate) fn changes(&self, range: &KeyRange, limit: usize) -> Result<Vec<Row>, Fault> {
         let mut range = range.clone();
         let mut found = Vec::new();
-        for &table in self.change_tables()? {
+        for table in CHANGE_TABLES {
             let rows = record::rows(self.tables(), table, &range, limit)?;
             if let Some((last, _)) = rows.last().filter(|_| rows.len() == limit) {
                 range = range.up_to(last.clone());
@@ -34,7 +29,7 @@ impl<T: Tables> View<'_, T> {
     pub(crate) fn changes_back(&self, range: &KeyRange, limit: usize) -> Result<Vec<Row>, Fault> {
         let mut range = range.clone();
         let mut found = Vec::new();
-        for &table in self.change_tables()? {
+        for table in CHANGE_TABLES {
             let rows = self.tables().range_back(table, range.from(), range.to(), limit)?;
             if let Some((last, _)) = rows.last().filter(|_| rows.len() == limit) {
                 range = range.starting_at(last.clone());

@@ -1,7 +1,7 @@
 //! Moves the versions that were written below cluster level 5 to the version log, in the order of their keys.
 //!
 //! The position is part of the state, so a step is atomic, and any leader can propose the next one. No whole row can appear behind
-//! the position, because level 5 writes none.
+//! the position, because the first step comes after the last entry that writes one.
 
 use serde::{Deserialize, Serialize};
 
@@ -21,9 +21,9 @@ pub(crate) enum Conversion {
 }
 
 impl<T: Tables> View<'_, T> {
-    /// Returns whether the cluster's level has the version log, and some versions may not be in it yet.
+    /// Returns whether some versions may not be in the version log yet.
     pub fn is_conversion_due(&self) -> Result<bool, Fault> {
-        Ok(self.current_meta()?.has_version_log() && self.unconverted()?.is_some())
+        Ok(self.unconverted()?.is_some())
     }
 
     fn unconverted(&self) -> Result<Option<KeyRange>, Fault> {
@@ -49,7 +49,7 @@ impl<T: Tables> Entry<'_, '_, T> {
             }
             Ok::<_, Fault>(position == Conversion::Done)
         })?;
-        // The whole rows of a key are consecutive: earlier pages come from the conversion, and later ones from level 5.
+        // The whole rows of a key are consecutive: earlier pages come from the conversion, and later ones from writes.
         rows.retain(|(_, value)| !is_page(value));
         for of_key in rows.chunk_by(|one, next| head_of(one) == head_of(next)) {
             for run in of_key.chunks(PAGE_REVISIONS) {
@@ -74,7 +74,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         let row = key::config(&namespace, &key);
         match self.config_head(&namespace, &key)? {
             Some(head) if list.0.last() == Some(&head.mod_revision) => {
-                // The version will be deleted like one of level 5, which has this row only if it created its key.
+                // The version will be deleted like any in the version log, which has this row only if it created its key.
                 if head.version > 1 {
                     self.remove_change(&namespace, &key, head.mod_revision, true)?;
                 }

@@ -111,23 +111,22 @@ pub(crate) struct VersionCursor {
 
 impl VersionCursor {
     /// Both ends of the range must be between two keys, in the heads as in the versions.
-    pub(crate) fn new(view: &View<'_, impl Tables>, range: KeyRange) -> Result<Self, Fault> {
-        let unread_heads = view.current_meta()?.has_version_log().then(|| range.clone());
-        Ok(Self { rows: Some(range), heads: Vec::new(), unread_heads, heads_per_read: FIRST_HEADS })
+    pub(crate) fn new(range: KeyRange) -> Self {
+        Self {
+            rows: Some(range.clone()),
+            heads: Vec::new(),
+            unread_heads: Some(range),
+            heads_per_read: FIRST_HEADS,
+        }
     }
 
     /// Returns a cursor over the keys with a prefix.
-    pub(crate) fn under(
-        view: &View<'_, impl Tables>,
-        namespace: &NamespaceName,
-        prefix: &str,
-        after: Option<&ConfigKey>,
-    ) -> Result<Self, Fault> {
+    pub(crate) fn under(namespace: &NamespaceName, prefix: &str, after: Option<&ConfigKey>) -> Self {
         let mut range = KeyRange::prefix(key::config_prefix(namespace, prefix.as_bytes()));
         if let Some(after) = after {
             range = range.after(key::config_version(namespace, after, Revision::MAX));
         }
-        Self::new(view, range)
+        Self::new(range)
     }
 
     /// Returns the next key that has a retained version, even if the key is deleted.

@@ -1,8 +1,8 @@
 //! The storage layout of config versions.
 //!
-//! Below cluster level 5, each version is a *whole* row of `ConfigVersion`, in the order of keys. Every write then lands among the
-//! old ones, and the database rewrites them again and again. From level 5 on, versions go to `VersionLog` in the order of their
-//! revisions: it grows at one end, retention shortens it at the other, and the rest stays where it is.
+//! Versions go to `VersionLog` in the order of their revisions: it grows at one end, retention shortens it at the other, and the rest
+//! stays where it is. In the order of keys, every write would land among the old ones, and the database would rewrite them again and
+//! again. Versions that were written below cluster level 5 are such *whole* rows of `ConfigVersion`, until they are converted.
 //!
 //! A key finds its versions by their revisions. Its head lists the newest ones, which costs no further row. A full list becomes a
 //! *page* in `ConfigVersion`, under its last revision, and so does the list of a key that is deleted.
@@ -28,6 +28,7 @@ mod write;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+pub(crate) use self::changes::CHANGE_TABLES;
 pub(crate) use self::convert::Conversion;
 pub(crate) use self::cursor::{VersionCursor, VersionRun, VersionSearch};
 pub(crate) use self::read_ahead::ReadAhead;

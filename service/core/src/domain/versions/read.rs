@@ -14,11 +14,9 @@ impl<T: Tables> View<'_, T> {
         key: &ConfigKey,
         revision: Revision,
     ) -> Result<Option<ConfigVersion>, Fault> {
-        if self.current_meta()?.has_version_log() {
-            let row = key::config_by_revision(revision, namespace, key);
-            if let Some(version) = record::read(self.tables(), Table::VersionLog, &row)? {
-                return Ok(Some(version));
-            }
+        let row = key::config_by_revision(revision, namespace, key);
+        if let Some(version) = record::read(self.tables(), Table::VersionLog, &row)? {
+            return Ok(Some(version));
         }
         let row = key::config_version(namespace, key, revision);
         let whole = self.tables().get(Table::ConfigVersion, &row)?.filter(|value| !is_page(value));
@@ -113,9 +111,6 @@ impl<T: Tables> View<'_, T> {
         key: &ConfigKey,
         at: Revision,
     ) -> Result<Option<Revision>, Fault> {
-        if !self.current_meta()?.has_version_log() {
-            return Ok(None);
-        }
         if let Some(revision) = self.head(namespace, key)?.and_then(|head| head.recent.newest_up_to(at)) {
             return Ok(Some(revision));
         }

@@ -1,6 +1,7 @@
 //! Adds and deletes the rows of one version.
 
 use super::{LoggedVersion, PAGE_REVISIONS, PAGE_TAG, Revisions, is_page, join_row};
+use crate::domain::earlier;
 use crate::domain::entry::Entry;
 use crate::domain::keys::config::{ConfigHead, ConfigVersion};
 use crate::domain::{Fault, Table, Tables, tables::key};
@@ -26,7 +27,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         recent: Option<Revisions>,
     ) -> Revisions {
         let by_revision = key::config_by_revision(revision, namespace, key);
-        if !self.meta.has_version_log() {
+        if earlier::writes_whole_versions(self.meta.level) {
             self.rows.put(Table::ConfigVersion, key::config_version(namespace, key, revision), version);
             self.rows.put(Table::ConfigChange, by_revision, &());
             return Revisions::default();
@@ -66,7 +67,6 @@ impl<T: Tables> Entry<'_, '_, T> {
         // Deleting an absent row would corrupt the state hash.
         let (has_row_by_key, is_logged) = match ends_page {
             Some(ends_page) => (ends_page, true),
-            None if !self.meta.has_version_log() => (true, false),
             None => match self.rows.get(Table::ConfigVersion, &by_key())? {
                 Some(value) => (true, is_page(&value)),
                 None => (false, true),

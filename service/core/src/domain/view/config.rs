@@ -163,7 +163,7 @@ impl<T: Tables> View<'_, T> {
             Ok::<_, Fault>(search.item(self, namespace, created, &mut ahead)?.is_none_or(|item| visit(&item)))
         };
         let mut current: Option<VersionSearch> = None;
-        VersionCursor::under(self, namespace, "", None)?.each_run(self, |key, run| {
+        VersionCursor::under(namespace, "", None).each_run(self, |key, run| {
             if let Some(ended) = current.take_if(|search| search.key != key)
                 && !finish(ended)?
             {
@@ -233,7 +233,7 @@ impl<T: Tables> View<'_, T> {
     ) -> Result<Page<ConfigEntry, ConfigKey>, Fault> {
         let limit = query.limit.clamp(1, PAGE_ROWS_MAX);
         let mut page = EntryPage::default();
-        let mut cursor = VersionCursor::under(self, query.namespace, query.prefix, query.after)?;
+        let mut cursor = VersionCursor::under(query.namespace, query.prefix, query.after);
         for _ in 0..PAGE_ROWS_MAX {
             let Some(key) = cursor.next_key(self)? else {
                 return Ok(Page { items: page.entries, next: None });

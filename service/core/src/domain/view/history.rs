@@ -1,11 +1,9 @@
 //! Reads of a config key's versions, and the check whether compaction is due.
 
-use crate::domain::Level;
 use serde::{Deserialize, Serialize};
 
 use super::View;
 use super::config::{ConfigItem, item_of};
-use crate::domain::keys::compaction::Superseded;
 use crate::domain::keys::config::ConfigVersion;
 use crate::domain::tables::key::{KeyRange, KeyReader};
 use crate::domain::{Compact, Fault, Table, Tables, tables::key, tables::record};
@@ -94,24 +92,15 @@ impl<T: Tables> View<'_, T> {
         self.version_at(namespace, key, Revision::new(at))
     }
 
-    /// Returns the compaction that a leader should propose at the replicated time `now`, if one is
-    /// due.
-    pub fn compaction_due(&self, now: LogTime) -> Result<Option<Compact>, Fault> {
-        let meta = self.meta()?;
-        let superseded_before = LogTime::from_ms(now.as_ms().saturating_sub(meta.settings.history_ms));
-        let history_bytes = meta.settings.history_bytes_max;
-        let due = (meta.level < Level::HISTORY
-            && (history_bytes < meta.counters.history_bytes || self.oldest_prunable(superseded_before)?))
-            || self.oldest_change()?.is_some_and(|oldest| oldest <= meta.compacted_revision);
-        Ok(due.then_some(Compact { superseded_before, history_bytes, rows: COMPACT_ROWS_MAX }))
-    }
-
-    fn oldest_prunable(&self, before: LogTime) -> Result<bool, Fault> {
-        let Some((row, _)) = record::rows(self.0, Table::Prunable, &KeyRange::all(), 1)?.pop() else {
-            return Ok(false);
-        };
-        let superseded: Option<Superseded> = record::read(self.0, Table::Superseded, &row)?;
-        Ok(superseded.is_some_and(|superseded| superseded.time < before))
+    /// Returns the compaction that a leader should propose, if there are changes that can no longer be watched.
+    pub fn compaction_due(&self) -> Result<Option<Compact>, Fault> {
+        let compacted = self.meta()?.compacted_revision;
+        let is_due = self.oldest_change()?.is_some_and(|oldest| oldest <= compacted);
+        Ok(is_due.then_some(Compact {
+            superseded_before: LogTime::ZERO,
+            history_bytes: u64::MAX,
+            rows: COMPACT_ROWS_MAX,
+        }))
     }
 
     fn oldest_change(&self) -> Result<Option<Revision>, Fault> {

@@ -61,7 +61,7 @@ impl<T: Tables> View<'_, T> {
         };
         let mut items = Vec::new();
         let mut last = after.cloned();
-        let mut cursor = VersionCursor::under(self, namespace, prefix, after)?;
+        let mut cursor = VersionCursor::under(namespace, prefix, after);
         let mut bytes = 0;
         for scanned in 0.. {
             let Some(key) = cursor.next_key(self)? else { break };
@@ -153,7 +153,7 @@ impl<T: Tables> View<'_, T> {
         }
         let mut found = BTreeMap::new();
         let mut left = OLDER_VERSIONS_MAX;
-        VersionCursor::under(self, namespace, prefix, None)?.each_run(self, |key, run| {
+        VersionCursor::under(namespace, prefix, None).each_run(self, |key, run| {
             for &revision in run.revisions().iter().rev() {
                 let is_beyond_page = limit < found.len()
                     && found.first_key_value().is_some_and(|(first, _)| revision < *first);

@@ -3,6 +3,7 @@
 use super::require;
 use crate::access::{Policy, Requester};
 use crate::domain::Level;
+use crate::domain::earlier;
 use crate::limits::{ZNODE_ACL_MAX, ZNODE_ID_BYTES_MAX};
 use crate::znode::{Acl, Code, Identity};
 
@@ -72,7 +73,10 @@ impl ZnodeAccess {
             } else {
                 let Acl { identity, .. } = entry;
                 require(identity.is_valid() && identity.id.len() <= ZNODE_ID_BYTES_MAX, Code::INVALID_ACL)?;
-                require(identity.scheme != Identity::X509 || level >= Level::HOLDS, Code::INVALID_ACL)?;
+                require(
+                    identity.scheme != Identity::X509 || !earlier::rejects_x509_acls(level),
+                    Code::INVALID_ACL,
+                )?;
                 acl.push(entry.clone());
             }
         }

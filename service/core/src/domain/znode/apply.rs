@@ -11,11 +11,12 @@ use super::{
 };
 use crate::access::Requester;
 use crate::domain::access::usage::NamespaceBytes;
+use crate::domain::earlier;
 use crate::domain::entry::Entry;
 use crate::domain::keys::prefix::PlanError;
 use crate::domain::tables::key::{self, KeyRange, KeyReader};
 use crate::domain::tables::{overlay::Overlay, record};
-use crate::domain::{Change, Fault, Level, Rejection, Success, Table, Tables};
+use crate::domain::{Change, Fault, Rejection, Success, Table, Tables};
 use crate::limits::PAGE_ROWS_MAX;
 use crate::znode::{Acl, Code, Stat};
 use crate::{NamespaceName, Revision, SessionId};
@@ -56,7 +57,7 @@ impl<'a, T: Tables> Entry<'_, 'a, T> {
             // The order of the arms matters: an unfinished import blocks all actions below.
             _ if tree.import.is_some() => return Err(TreeRejection::Importing.into()),
             TreeAction::Connect { .. } | TreeAction::Open { .. }
-                if self.meta.level >= Level::TTL_NODES
+                if !earlier::allows_several_trees(self.meta.level)
                     && self.view().other_tree_in_use(namespace)?.is_some() =>
             {
                 return Err(TreeRejection::OtherTreeInUse.into());

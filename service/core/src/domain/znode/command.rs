@@ -4,13 +4,12 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::access::Actor;
-use crate::domain::Level;
 use crate::limits::BATCH_ENTRY_BYTES_MAX;
 use crate::znode::{Acl, Code, EventKind, Identity, Stat};
 use crate::{NamespaceName, Revision};
 
-/// The largest command that fits an entry of level 4, together with its requester.
-const LEVEL_4_BYTES: usize = BATCH_ENTRY_BYTES_MAX - (64 << 10);
+/// The largest command that fits the entry of a batch, together with its requester.
+const USUAL_BYTES_MAX: usize = BATCH_ENTRY_BYTES_MAX - (64 << 10);
 /// The bytes that an operation counts for, besides its path, data and ACL.
 const OP_OVERHEAD_BYTES: usize = 64;
 
@@ -205,7 +204,7 @@ impl ZnodeOp {
     /// Returns whether it sets an ACL that names a certificate.
     #[must_use]
     pub fn names_certificate(&self) -> bool {
-        names_certificate(self.acl())
+        self.acl().iter().any(|entry| entry.identity.scheme == Identity::X509)
     }
 
     /// Returns whether it creates a TTL node.
@@ -219,35 +218,9 @@ impl ZnodeOp {
     }
 }
 
-fn names_certificate(acl: &[Acl]) -> bool {
-    acl.iter().any(|entry| entry.identity.scheme == Identity::X509)
-}
-
 impl TreeCommand {
-    pub(crate) fn level(&self) -> Level {
-        if self.ops().any(ZnodeOp::has_ttl) {
-            return Level::TTL_NODES;
-        }
-        let is_newer = match &self.action {
-            TreeAction::Open { .. } | TreeAction::Identify { .. } => true,
-            TreeAction::Write { identities, .. } => {
-                identities.iter().any(|identity| identity.scheme != "digest")
-                    || self.ops().any(ZnodeOp::names_certificate)
-            }
-            TreeAction::Import(ImportStep::Add { znodes, .. }) => {
-                znodes.iter().any(|znode| names_certificate(&znode.acl))
-            }
-            TreeAction::Create
-            | TreeAction::Connect { .. }
-            | TreeAction::Resume { .. }
-            | TreeAction::DeleteContainers
-            | TreeAction::Import(ImportStep::Begin { .. }) => false,
-        };
-        if is_newer || self.is_large() { Level::HOLDS } else { Level::HISTORY }
-    }
-
     fn is_large(&self) -> bool {
-        postcard::experimental::serialized_size(self).is_ok_and(|bytes| bytes > LEVEL_4_BYTES)
+        postcard::experimental::serialized_size(self).is_ok_and(|bytes| bytes > USUAL_BYTES_MAX)
     }
 
     /// Returns the operations of all its requests.

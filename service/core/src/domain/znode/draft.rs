@@ -102,7 +102,7 @@ impl<'a, T: Tables> Draft<'a, T> {
             let size = |node: &Znode| Acl::bytes(&node.acl) + node.name_bytes.min(CHILD_LIST_BYTES_MAX);
             self.touched_bytes += path.len() + stored.as_ref().map_or(0, size);
             let is_container = stored.as_ref().is_some_and(|node| node.container.is_some());
-            let ttl = if is_container && self.level >= Level::TTL_NODES {
+            let ttl = if is_container {
                 record::read(self.view.tables(), Table::ZnodeTtl, &znode_key(self.namespace, path))?
             } else {
                 None

@@ -1,4 +1,4 @@
-//! The semantics of ZooKeeper's API, from cluster level 4 on. A namespace that holds znodes is a tree.
+//! The semantics of ZooKeeper's API. A namespace that holds znodes is a tree.
 //!
 //! A znode's data is the config key of its path, and a row of [`Table::Znode`](crate::domain::Table::Znode) has all else.
 //! Every change of a tree is first made on a [`draft::Draft`], so a request that fails leaves nothing.

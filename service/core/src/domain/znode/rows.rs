@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::domain::tables::key::{self, KeyRange};
-use crate::domain::{Fault, Level, Table, Tables, View, tables::record};
+use crate::domain::{Fault, Table, Tables, View, tables::record};
 use crate::limits::ANY_KEY_BYTES_MAX;
 use crate::znode::{Acl, Stat};
 use crate::{LogTime, NamespaceName, Revision};
@@ -92,9 +92,6 @@ pub(crate) fn znode_key(namespace: &NamespaceName, path: &str) -> Vec<u8> {
 
 impl<T: Tables> View<'_, T> {
     pub(crate) fn tree(&self, namespace: &NamespaceName) -> Result<Option<Tree>, Fault> {
-        if self.current_meta()?.level < Level::HISTORY {
-            return Ok(None);
-        }
         record::read(self.tables(), Table::Tree, &key::namespace(namespace))
     }
 

@@ -24,7 +24,7 @@ pub fn history_with_etcd(seed: u64, pairs: usize) -> Vec<(LeaderId, Proposal)> {
             6 => generator.etcd_compact(),
             _ => generator.etcd_txn(),
         };
-        let etcd = Proposal { level: command.level(), time: other.time, replay: None, command };
+        let etcd = Proposal { level: other.level, time: other.time, replay: None, command };
         let _ = generator.model.apply(leader, &etcd);
         log.extend([(leader, other), (leader, etcd)]);
     }

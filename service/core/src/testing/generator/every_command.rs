@@ -14,12 +14,12 @@ use crate::domain::{
 };
 use std::ops::Range;
 
-use super::{Generator, LARGE_TEXT_BYTES, Profile, node};
+use super::{Generator, LARGE_TEXT_BYTES, Profile, level_at, node};
 use crate::access::{
     AccessChange, Actor, Binding, KeySet, KeySource, Kind, Principal, Quota, QuotaLimits, Record, Requester,
     Spec, Subject, SubjectPattern,
 };
-use crate::domain::{Annotation, Command, EtcdCommand, Level, Machine, MemoryTables, Proposal, SetSchema};
+use crate::domain::{Annotation, Command, EtcdCommand, LEVEL, Machine, MemoryTables, Proposal, SetSchema};
 use crate::{LeaderId, NamespaceName};
 
 /// The callers. The first two share an account.
@@ -94,7 +94,7 @@ generators! {
     Command::Succession(_) => 2, Generator::succeed;
 }
 
-/// Like [`history`](super::history), with every command. The cluster passes through each level.
+/// Like [`history`](super::history), with every command.
 #[must_use]
 pub fn history_with_every_command(seed: u64, len: usize) -> Vec<(LeaderId, Proposal)> {
     history(seed, len, 0)
@@ -112,12 +112,15 @@ fn history(seed: u64, len: usize, tree_quarters: usize) -> Vec<(LeaderId, Propos
     let mut machine = Machine::load(&tables).expect("empty tables load");
     let bindings = len / 10..len / 10 + CALLERS.len();
     let entry = |at| {
+        // Trims and erasures follow in further entries, because they leave rollbacks little to restore.
+        let has_later_kinds = len <= at;
         let command = if bindings.end <= at && at % 4 < tree_quarters {
             generator.tree_command()
         } else {
-            generator.command_at(at, &bindings, len / 3)
+            generator.command_at(at, &bindings, has_later_kinds)
         };
-        let mut proposal = Proposal { level: command.level(), time: generator.time(), replay: None, command };
+        let level = if has_later_kinds || tree_quarters > 0 { LEVEL } else { level_at(seed, at, len) };
+        let mut proposal = Proposal { level, time: generator.time(), replay: None, command };
         if at > 0 && generator.random.percent(generator.profile.keyed_percent) {
             proposal = generator.keyed(proposal, false);
         }
@@ -146,7 +149,6 @@ fn history(seed: u64, len: usize, tree_quarters: usize) -> Vec<(LeaderId, Propos
         generator.model.revision = generator.model.revision.max(applied.revision);
         (leader, proposal)
     };
-    // Trims and erasures follow in further entries, because they leave rollbacks little to restore.
     (0..len + len / 4).map(entry).collect()
 }
 
@@ -160,8 +162,8 @@ fn binding(caller: usize, role: &str, namespace: Option<NamespaceName>) -> Comma
 }
 
 impl Generator {
-    /// The entries at `bindings` give each caller a role, which raises the level to 2. Level 3 begins at `etcd_from`.
-    fn command_at(&mut self, at: usize, bindings: &Range<usize>, etcd_from: usize) -> Command {
+    /// The entries at `bindings` give each caller a role. The later kinds begin with those of the history.
+    fn command_at(&mut self, at: usize, bindings: &Range<usize>, has_later_kinds: bool) -> Command {
         if at == 0 {
             return self.found();
         }
@@ -171,17 +173,10 @@ impl Generator {
         if self.random.percent(3) {
             self.change_leader();
         }
-        let level = match at {
-            _ if at < bindings.start => Level::FIRST,
-            _ if at < etcd_from => Level::ACCESS,
-            _ if at < 3 * etcd_from => Level::ETCD,
-            _ if at < 3 * etcd_from + etcd_from / 3 => Level::HOLDS,
-            _ => crate::domain::LEVEL,
-        };
         loop {
-            let command = self.any_command(level);
+            let command = self.any_command(has_later_kinds);
             let is_large = matches!(command.inner(), Command::CreateSession { spec, .. } if LARGE_TEXT_BYTES <= spec.name.len());
-            if command.level() <= level && !is_large {
+            if !is_large && (bindings.end <= at || command.requester().is_none()) {
                 return command;
             }
         }
@@ -218,11 +213,9 @@ impl Generator {
         })
     }
 
-    fn any_command(&mut self, level: Level) -> Command {
-        let kinds = COMMAND_KINDS
-            .iter()
-            .take_while(|kind| level >= Level::HISTORY || !kind.contains("History"))
-            .count();
+    fn any_command(&mut self, has_later_kinds: bool) -> Command {
+        let kinds =
+            COMMAND_KINDS.iter().take_while(|kind| has_later_kinds || !kind.contains("History")).count();
         let weighted: Vec<_> = GENERATORS[..kinds]
             .iter()
             .flat_map(|(weight, generate)| std::iter::repeat_n(generate, *weight))

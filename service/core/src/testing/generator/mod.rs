@@ -14,8 +14,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::domain::{
     Acquire, AcquireSet, ClaimOwner, ClaimRef, Command, Compact, Compare, Comparison, DeleteConfig, Expire,
-    Guard, IfHeld, KeyTest, LockMode, LockRef, Precondition, Proclaim, Proposal, PutConfig, ReplayKey,
-    RollbackConfig, SessionRef, SessionSpec, Settings, Txn, TxnOp, WaitRef,
+    FLOOR, Guard, IfHeld, KeyTest, LEVEL, Level, LockMode, LockRef, Precondition, Proclaim, Proposal,
+    PutConfig, ReplayKey, RollbackConfig, SessionRef, SessionSpec, Settings, Txn, TxnOp, WaitRef,
 };
 use crate::{
     ClaimId, ConfigKey, FencingToken, LeaderId, LockName, LogTime, NamespaceName, NodeId, Revision,
@@ -88,7 +88,7 @@ pub fn history(seed: u64, len: usize) -> Vec<(LeaderId, Proposal)> {
 #[must_use]
 pub fn history_of(profile: &Profile, seed: u64, len: usize) -> Vec<(LeaderId, Proposal)> {
     let mut generator = Generator::new(profile.clone(), seed);
-    (0..len).map(|at| generator.entry(at)).collect()
+    (0..len).map(|at| generator.entry(at, level_at(seed, at, len))).collect()
 }
 
 /// Returns the membership to record after the entry at index `at` of a history; `None` for most
@@ -98,6 +98,12 @@ pub fn members(seed: u64, at: usize) -> Option<BTreeSet<NodeId>> {
     let mut random = Random::new(seed.rotate_left(17) ^ at as u64);
     random.next_u64();
     random.percent(6).then(|| (1..=5).filter(|_| random.percent(60)).map(node).collect())
+}
+
+/// Returns the level of an entry. A history with an odd seed is an old log, which passes through the levels below the floor.
+fn level_at(seed: u64, at: usize, len: usize) -> Level {
+    const OLD: [u32; 8] = [1, 1, 1, 2, 3, 4, 5, FLOOR.0];
+    if seed % 2 == 1 { Level(OLD[at * OLD.len() / len]) } else { LEVEL }
 }
 
 fn node(number: u64) -> NodeId {
@@ -131,7 +137,7 @@ impl Generator {
         }
     }
 
-    fn entry(&mut self, at: usize) -> (LeaderId, Proposal) {
+    fn entry(&mut self, at: usize, level: Level) -> (LeaderId, Proposal) {
         if self.random.percent(3) {
             self.change_leader();
         }
@@ -145,7 +151,7 @@ impl Generator {
             self.command()
         };
         let time = self.time();
-        let mut proposal = Proposal { level: command.level(), time, replay: None, command };
+        let mut proposal = Proposal { level, time, replay: None, command };
         let large = proposal.encode().len() >= LARGE_TEXT_BYTES;
         if large || self.random.percent(self.profile.keyed_percent) {
             proposal = self.keyed(proposal, large);
@@ -208,7 +214,7 @@ impl Generator {
             && self.random.percent(40)
             && let Some(earlier) = self.random.pick(&self.keyed)
         {
-            return Proposal { time: proposal.time, ..earlier.clone() };
+            return Proposal { level: proposal.level, time: proposal.time, ..earlier.clone() };
         }
         self.fingerprints = self.fingerprints.wrapping_add(1);
         let scope = u8::try_from(self.random.below(30)).expect("a number below 30");

@@ -1,14 +1,14 @@
 //! Random batches, prefix rollbacks and messages.
 
-use super::{Generator, KEYS, Profile};
+use super::{Generator, KEYS, Profile, level_at};
 use crate::domain::{Annotation, BatchValue, Command, Proposal, RollbackPrefix, WriteBatch};
 use crate::{ConfigKey, LeaderId, Revision};
 
-/// Like [`history`](super::history), with the config commands of cluster level 2.
+/// Like [`history`](super::history), with batches, prefix rollbacks and messages.
 #[must_use]
 pub fn history_with_batches(seed: u64, len: usize) -> Vec<(LeaderId, Proposal)> {
     let mut generator = Generator { has_batches: true, ..Generator::new(Profile::of_seed(seed), seed) };
-    (0..len).map(|at| generator.entry(at)).collect()
+    (0..len).map(|at| generator.entry(at, level_at(seed, at, len))).collect()
 }
 
 impl Generator {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::domain::{Change, Compact, ConfigAt, ConfigItem, ConfigVersionView, Event, Success};
+use crate::domain::{Change, Compact, ConfigAt, ConfigItem, ConfigVersionView, Event, Level, Success};
 use crate::{ConfigKey, LogTime, NamespaceName, Revision, limits};
 
 use super::{Model, ModelVersion};
@@ -16,7 +16,9 @@ struct SupersededPair {
 
 impl Model {
     pub(super) fn keep_version(&mut self, version: ModelVersion) {
-        self.changes.insert((version.revision, version.namespace.clone(), version.key.clone()));
+        if self.level < Level(5) || version.item.as_ref().is_some_and(|item| item.version == 1) {
+            self.changes.insert((version.revision, version.namespace.clone(), version.key.clone()));
+        }
         self.versions.push(version);
     }
 
@@ -95,20 +97,17 @@ impl Model {
     pub(super) fn compact(&mut self, compact: &Compact) -> Success {
         let limit = compact.rows.clamp(1, limits::COMPACT_ROWS_MAX);
         let mut rows = 0;
-        let more = self.prune(compact.superseded_before, limit, &mut rows)
-            || self.make_room(compact.history_bytes, limit, &mut rows)
+        let more = (self.level < Level(4)
+            && (self.prune(compact.superseded_before, limit, &mut rows)
+                || self.make_room(compact.history_bytes, limit, &mut rows)))
             || self.drop_changes(limit, &mut rows);
         Success::Compacted { rows, compacted_revision: self.compacted, more }
     }
 
-    /// Whether a leader's compaction at this time would drop anything.
+    /// Whether a leader's compaction would drop anything.
     #[must_use]
-    pub fn would_compact(&self, now: LogTime) -> bool {
-        let superseded_before = LogTime::from_ms(now.as_ms().saturating_sub(self.settings.history_ms));
-        let history_bytes = self.settings.history_bytes_max;
-        let mut tried = self.clone();
-        let outcome = tried.compact(&Compact { superseded_before, history_bytes, rows: u64::MAX });
-        matches!(outcome, Success::Compacted { rows, .. } if 0 < rows)
+    pub fn would_compact(&self) -> bool {
+        self.changes.iter().any(|(revision, _, _)| *revision <= self.compacted)
     }
 
     fn prune(&mut self, before: LogTime, limit: u64, rows: &mut u64) -> bool {
@@ -161,6 +160,9 @@ impl Model {
     /// Reads a key at a revision from the retained versions.
     #[must_use]
     pub fn config_kept_at(&self, namespace: &NamespaceName, key: &ConfigKey, at: Revision) -> ConfigAt {
+        if self.lost.contains(&at) {
+            return ConfigAt::Compacted;
+        }
         let Some(created) = self.namespaces.get(namespace).filter(|created| **created <= at) else {
             return ConfigAt::Absent;
         };

@@ -16,6 +16,7 @@ mod sets;
 mod txn;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use crate::domain::{
     Applied, Change, ClaimRef, Command, EndReason, Event, IfHeld, Level, LockMode, LockRef, Outcome,
@@ -252,8 +253,10 @@ pub struct Model {
     pub removed: BTreeSet<NodeId>,
     /// The ends of explicit sessions whose claims' tombstones may still be there.
     ended_with_tombstones: Vec<(LogTime, Revision, SessionId)>,
-    /// Whether an entry has raised the cluster to the level of the etcd API.
-    serves_etcd: bool,
+    /// The highest level of any entry.
+    level: Level,
+    /// The revisions between a restored copy and its new history.
+    lost: Range<Revision>,
     /// The oldest revision at which etcd clients may read each namespace.
     etcd_floors: BTreeMap<NamespaceName, Revision>,
     etcd_namespace: Option<NamespaceName>,
@@ -272,7 +275,7 @@ impl Model {
             return Applied { outcome: Err(Rejection::NotFounded), revision: self.revision, events };
         }
         self.clock = self.clock.max(proposal.time);
-        self.serves_etcd |= proposal.level >= Level::ETCD;
+        self.level = self.level.max(proposal.level);
         let first = proposal.replay.and_then(|key| self.replay_record(&key.scope));
         self.end_due_delays(&mut events);
         let outcome = match (proposal.replay, first) {
@@ -290,7 +293,7 @@ impl Model {
         self.log_changes(&events);
         self.drop_old();
         // Clients of etcd must be able to watch from the newest revision.
-        if self.serves_etcd && self.compacted == self.revision {
+        if self.level >= Level(3) && self.compacted == self.revision {
             self.take_revision();
         }
         Applied { outcome, revision: self.revision, events }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::domain::{EndReason, Lineage};
+use crate::domain::{EndReason, FLOOR, Lineage};
 
 use super::Model;
 use super::sessions::SessionEnd;
@@ -12,6 +12,8 @@ impl Model {
     pub fn restore(&mut self, lineage: &Lineage) {
         let Lineage { cluster_id, history_id, revision, member, .. } = lineage;
         self.identity = Some((cluster_id.clone(), *history_id));
+        self.level = self.level.max(FLOOR);
+        self.lost = self.revision.next()..*revision;
         self.revision = *revision;
         let mut told_to_nobody = Vec::new();
         let sessions: Vec<_> = self.sessions.iter().map(|session| session.id.clone()).collect();

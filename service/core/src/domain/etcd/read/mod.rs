@@ -13,8 +13,8 @@ use crate::domain::keys::prefix::{PlanError, split_fault};
 use crate::domain::sessions::session::keys_of;
 use crate::domain::tables::key::{KeyRange, KeyReader};
 use crate::domain::{
-    ConfigItem, EtcdLimit, EtcdOp, EtcdOutcome, EtcdRange, EtcdTxn, Fault, KeySpan, Level, Meta, Rejection,
-    Table, Tables, View, tables::key, tables::record,
+    ConfigItem, EtcdLimit, EtcdOp, EtcdOutcome, EtcdRange, EtcdTxn, Fault, KeySpan, Meta, Rejection, Table,
+    Tables, View, tables::key, tables::record,
 };
 use crate::limits::{ETCD_KEYS_MAX, ETCD_RESPONSE_BYTES_MAX, PAGE_ROWS_MAX};
 use crate::{ConfigKey, NamespaceName, NodeId, Revision, SessionId};
@@ -283,9 +283,6 @@ impl<T: Tables> View<'_, T> {
 
     /// Returns the namespace that etcd clients write, if the cluster has recorded one.
     pub fn etcd_namespace(&self) -> Result<Option<NamespaceName>, Fault> {
-        if self.current_meta()?.level < Level::TTL_NODES {
-            return Ok(None);
-        }
         record::read(self.tables(), Table::EtcdNamespace, &[])
     }
 

@@ -13,7 +13,7 @@ use crate::domain::etcd::plan::signed;
 use crate::domain::keys::config::{ConfigHead, ConfigVersion};
 use crate::domain::keys::prefix::PlanError;
 use crate::domain::tables::key::{self, KeyRange, KeyReader};
-use crate::domain::versions::{ReadAhead, VersionCursor, VersionRun, VersionSearch};
+use crate::domain::versions::{CHANGE_TABLES, ReadAhead, VersionCursor, VersionRun, VersionSearch};
 use crate::domain::{ConfigItem, EtcdRange, Fault, KeySpan, SortTarget, Table, Tables, tables::record};
 use crate::limits::PAGE_ROWS_MAX;
 use crate::{ConfigKey, Revision};
@@ -55,7 +55,7 @@ impl<T: Tables> ResultReader<'_, T> {
             selection.cut();
         }
         // The values of a short list are probably cached.
-        let is_long = selection.items.len() >= LONG_LIST_ITEMS && self.meta.has_version_log();
+        let is_long = selection.items.len() >= LONG_LIST_ITEMS;
         let mut ahead = (is_long && self.values.is_none()).then(ReadAhead::default);
         let mut page_left = self.page_bytes.unwrap_or(u64::MAX);
         let mut taken = 0;
@@ -112,7 +112,7 @@ impl<T: Tables> ResultReader<'_, T> {
         let rows = KeyRange::at_or_after(key::revision_prefix(since.next()));
         let heads = span.rows(self.namespace);
         let mut bytes = 0;
-        for &table in self.view.change_tables()? {
+        for table in CHANGE_TABLES {
             record::scan(self.view.tables(), table, &rows, |row, _| {
                 self.budget.take_key()?;
                 let head = row.get(size_of::<Revision>()..).unwrap_or_default();
@@ -194,7 +194,7 @@ impl<T: Tables> ResultReader<'_, T> {
         let namespace = self.namespace;
         let created = self.created;
         let mut selection = Selection::new(range);
-        let mut cursor = VersionCursor::new(&view, range.span.rows(namespace))?;
+        let mut cursor = VersionCursor::new(range.span.rows(namespace));
         let mut ahead = ReadAhead::default();
         let mut room = if range.keys_only || self.values.is_some() { 0 } else { KEPT_BYTES_MAX };
         let is_page = self.page_bytes.is_some();
