@@ -6,6 +6,7 @@
 mod architecture;
 mod bounds;
 mod configuration;
+mod levels;
 mod modules;
 mod naming;
 mod packages;
@@ -37,6 +38,7 @@ fn every_path_that_a_check_names_exists() {
     let paths = architecture::paths()
         .chain(configuration::DECLARED_IN)
         .chain(configuration::READ_IN)
+        .chain([levels::DEFINED_IN, levels::EARLIER, levels::STORAGE])
         .chain(naming::EXCEPTIONS.iter().map(|(path, _)| *path))
         .chain(vocabulary::SHIPPED.iter().copied());
     let missing = paths.filter(|path| !files.iter().any(|file| file.path == *path || file.is_in(path)));
@@ -82,6 +84,11 @@ fn every_configuration_field_is_read_outside_its_own_file() {
 #[test]
 fn the_limits_page_matches_the_source() {
     assert_none(&bounds::violations(&Repository::open().files));
+}
+
+#[test]
+fn only_the_rules_for_old_logs_know_a_level_below_the_floor() {
+    assert_none(&levels::violations(&Repository::open().files));
 }
 
 #[test]

@@ -59,14 +59,18 @@ fn texts(file: &SourceFile) -> Vec<(usize, &str)> {
     if DOCUMENTS.iter().any(|prefix| file.path.starts_with(prefix)) {
         return (1..).zip(file.text.lines()).collect();
     }
+    // A single word is a name: of a field, a label or an enum value.
+    let sentences = literals(shipped_code(file)).into_iter().filter(|literal| literal.text.contains(' '));
+    sentences.map(|literal| (literal.line, literal.text)).collect()
+}
+
+/// The Rust code of a file that is shipped, without its tests.
+pub(crate) fn shipped_code(file: &SourceFile) -> &str {
     let is_shipped = SHIPPED.iter().any(|folder| file.is_in(folder)) && file.path.contains("/src/");
     if !file.is_rust() || !is_shipped || TEST_ONLY.iter().any(|part| file.path.contains(part)) {
-        return Vec::new();
+        return "";
     }
-    let shipped = file.text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
-    // A single word is a name: of a field, a label or an enum value.
-    let sentences = literals(shipped).into_iter().filter(|literal| literal.text.contains(' '));
-    sentences.map(|literal| (literal.line, literal.text)).collect()
+    file.text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default()
 }
 
 /// The words of a text in lower case, without code spans and quoted names, which may be released ones.
