@@ -41,8 +41,6 @@ pub struct Lineage {
     pub also_replaces: Option<String>,
     /// The predecessors of the data that it replaces, which the backup may not know yet.
     pub earlier: Vec<Predecessor>,
-    /// The way to the old cluster, if the copy is a standby's that is promoted by force. The new cluster retires it.
-    pub source: Contact,
 }
 
 /// The place from which the next step of a restore can continue, without a scan over the rows that it has deleted.
@@ -60,8 +58,6 @@ pub enum RestoreKind {
     Backup,
     /// The copy is the newest that is left, and the clients must go on with their credentials: static tokens stay.
     Recovery,
-    /// The old cluster was retired, so the copy lacks nothing: sessions, events and rollouts stay too.
-    Switchover,
     /// A running standby takes over by force. It has enforced its policy until now, so all of that stays.
     Takeover,
 }
@@ -107,32 +103,26 @@ impl<T: Tables> Entry<'_, '_, T> {
         lineage: &Lineage,
         progress: &mut RestoreProgress,
     ) -> Result<bool, Fault> {
-        let keeps_sessions = kind == RestoreKind::Switchover;
-        let replacement = match (keeps_sessions, lineage.source.endpoints.is_empty()) {
-            (true, _) => Replacement::Planned,
-            (false, false) => Replacement::Forced,
-            (false, true) => Replacement::Restored,
-        };
-        let Lineage { cluster_id, source, also_replaces, .. } = lineage;
-        self.rename_cluster(cluster_id, replacement, source, also_replaces.as_deref(), lineage.revision)?;
+        let Lineage { cluster_id, also_replaces, revision, .. } = lineage;
+        self.rename_cluster(
+            cluster_id,
+            Replacement::Restored,
+            &Contact::default(),
+            also_replaces.as_deref(),
+            *revision,
+        )?;
         self.keep_predecessors(&lineage.earlier)?;
-        if !keeps_sessions && self.meta.revision < lineage.revision {
+        if self.meta.revision < lineage.revision {
             self.inherit_revisions()?;
         }
         self.meta.history_id = lineage.history_id;
         self.meta.revision = lineage.revision;
 
-        let more = if keeps_sessions {
-            self.drop_restored_access(kind)
-        } else {
-            // The old store's writes after the backup are missing, so no earlier revision can be watched.
-            self.meta.compacted_revision = lineage.revision;
-            self.end_all(kind, progress)?
-        };
+        // The old store's writes after the backup are missing, so no earlier revision can be watched.
+        self.meta.compacted_revision = lineage.revision;
+        let more = self.end_all(kind, progress)?;
         if !more {
-            if !keeps_sessions {
-                self.withdraw_restored_rollouts()?;
-            }
+            self.withdraw_restored_rollouts()?;
             self.set_operating_state(OperatingState { is_retired: false, ..*self.operating })?;
             self.advertise(lineage.member, None);
         }

@@ -338,7 +338,6 @@ impl<T: Tables> Entry<'_, '_, T> {
                 member: *node,
                 also_replaces: None,
                 earlier: Vec::new(),
-                source: Contact::default(),
             };
             let mut progress = RestoreProgress::default();
             while self.restore_step(RestoreKind::Takeover, &lineage, &mut progress)? {

@@ -71,7 +71,6 @@ fn chunks_keep_and_drop_the_same_events_as_single_rows() {
             &Lineage {
                 also_replaces: None,
                 earlier: Vec::new(),
-                source: holdfast_core::domain::Contact::default(),
                 cluster_id: "restored".to_owned(),
                 history_id: 2,
                 revision,

@@ -291,7 +291,6 @@ fn compare_history(seed: u64) -> (History, bool) {
             let lineage = Lineage {
                 also_replaces: None,
                 earlier: Vec::new(),
-                source: holdfast_core::domain::Contact::default(),
                 cluster_id: "restored".to_owned(),
                 history_id: 2,
                 revision: Revision::new(choices.newest),

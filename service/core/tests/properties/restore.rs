@@ -44,7 +44,6 @@ fn a_restored_store_goes_on_as_the_model(seed: u64, log: &History) -> Result<(),
     let lineage = Lineage {
         also_replaces: None,
         earlier: Vec::new(),
-        source: holdfast_core::domain::Contact::default(),
         cluster_id: "restored".to_owned(),
         history_id: 7_000,
         revision: Revision::new(model.revision.as_u64() + 3),

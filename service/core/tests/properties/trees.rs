@@ -46,7 +46,6 @@ fn a_restore_leaves_a_whole_tree_without_sessions() {
             &Lineage {
                 also_replaces: None,
                 earlier: Vec::new(),
-                source: holdfast_core::domain::Contact::default(),
                 cluster_id: "new".to_owned(),
                 history_id: 7,
                 revision,

@@ -8,9 +8,7 @@ use std::sync::Arc;
 
 use holdfast_api::succession::SuccessorView;
 use holdfast_core::access::{Kind, Policy};
-use holdfast_core::domain::{
-    Command, Contact, KeyFingerprint, Level, Lineage, OperatingCommand, RestoreKind,
-};
+use holdfast_core::domain::{Command, KeyFingerprint, Level, Lineage, OperatingCommand, RestoreKind};
 use holdfast_core::{NamespaceName, NodeId, Revision};
 use holdfast_raft::{self as raft, OldLeases};
 use holdfast_runtime::seeded_bugs::{self, SeededBug};
@@ -188,7 +186,6 @@ impl<'a> NewCluster<'a> {
             member: self.identity.node_id,
             also_replaces: self.replaced_cluster.clone(),
             earlier: self.replaced.predecessors.clone(),
-            source: Contact::default(),
         })
     }
 

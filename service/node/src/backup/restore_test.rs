@@ -147,7 +147,6 @@ fn a_restored_directory_matches_an_in_memory_restore() {
         let lineage = Lineage {
             also_replaces: None,
             earlier: Vec::new(),
-            source: holdfast_core::domain::Contact::default(),
             cluster_id: restoration.cluster_id,
             history_id: Machine::load(&found).unwrap().meta().history_id,
             revision: Revision::new(restoration.revision),

@@ -91,15 +91,15 @@ fn the_longest_session_counts_its_lock_delay() {
 }
 
 #[test]
-fn only_a_switchover_keeps_the_sessions_and_no_restore_keeps_the_retirement() {
-    for kind in [RestoreKind::Backup, RestoreKind::Recovery, RestoreKind::Switchover] {
+fn no_restore_keeps_the_sessions_or_the_retirement() {
+    for kind in [RestoreKind::Backup, RestoreKind::Recovery] {
         let mut store = CheckedStore::founded();
         store.apply_all([create("a"), try_lock("lock", "x", "a"), RETIRE]);
         restore_as(&mut store, kind);
 
         let has_ended = matches!(store.view().session(&id("a")).unwrap(), Some(SessionState::Ended { .. }));
-        assert_eq!(has_ended, kind != RestoreKind::Switchover, "{kind:?}");
-        assert_eq!(store.outcome(try_own("lock", "y")).is_ok(), has_ended, "{kind:?}");
+        assert!(has_ended, "{kind:?}");
+        assert!(store.outcome(try_own("lock", "y")).is_ok(), "{kind:?}");
         store.outcome(put("k", "v")).unwrap();
     }
 }

@@ -21,7 +21,6 @@ pub(super) fn lineage() -> Lineage {
     Lineage {
         also_replaces: None,
         earlier: Vec::new(),
-        source: crate::domain::Contact::default(),
         cluster_id: "restored".to_owned(),
         history_id: 8,
         revision: rev(FIRST),

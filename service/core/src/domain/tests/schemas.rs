@@ -143,7 +143,6 @@ fn a_restore_keeps_schemas_and_notes() {
     let lineage = Lineage {
         also_replaces: None,
         earlier: Vec::new(),
-        source: crate::domain::Contact::default(),
         cluster_id: "restored".to_owned(),
         history_id: 8,
         revision: rev(1_000),

@@ -201,12 +201,6 @@ impl ZnodeOp {
         }
     }
 
-    /// Returns whether it sets an ACL that names a certificate.
-    #[must_use]
-    pub fn names_certificate(&self) -> bool {
-        self.acl().iter().any(|entry| entry.identity.scheme == Identity::X509)
-    }
-
     /// Returns whether it creates a TTL node.
     #[must_use]
     pub const fn has_ttl(&self) -> bool {
