@@ -200,7 +200,7 @@ pub fn ini(items: &[ConfigItem]) -> Result<String, String> {
         let value = string(item)?;
         let line = format!("{name} = {}\n", value.replace('\n', "\n    "));
         let header = if section.is_empty() { String::new() } else { format!("[{section}]\n") };
-        let read = super::ini::parse(&(header + &line), &mut Vec::new());
+        let read = super::ini::parse(&(header + &line), crate::limits::Budget::UNLIMITED, &mut Vec::new());
         let is_same = read
             .is_ok_and(|pairs| matches!(&pairs[..], [only] if only.name == item.key && only.value == value));
         if !is_same || value.contains(['\r', '\0', '\u{feff}']) {

@@ -15,7 +15,6 @@ use http::{HeaderMap, HeaderValue, StatusCode};
 
 use crate::access::hint;
 use crate::error::ApiError;
-use crate::request::invalid_header;
 use crate::{App, admission, respond};
 
 /// The caller of a request that may go on to admission.

@@ -12,7 +12,7 @@ use axum::routing::{MethodRouter, get, post, put};
 use holdfast_api::ErrorCode;
 use holdfast_api::claims::ContestKind;
 use holdfast_core::NodeId;
-use holdfast_node::front_end::{ClientConnection, OfCluster};
+use holdfast_node::front_end::OfCluster;
 use holdfast_node::metrics::RequestLabels;
 use holdfast_node::service::Service;
 use holdfast_runtime::seeded_bugs::{SeededBug, active};

@@ -42,7 +42,6 @@ pub(crate) async fn hand_over(State(app): State<Arc<App>>, request: Request) -> 
     let (context, body) = Context::without_query(request)?;
     let reader = app.service.backup_reader(&context.caller).await?;
     let (request, _) = request::json::<HandoverRequest>(&context, body).await?;
-    check_names(&request.ignore)?;
     Ok(ok(&reader.hand_over(&request).await?))
 }
 

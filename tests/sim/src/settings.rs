@@ -3,7 +3,6 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use holdfast_core::domain::LEVEL;
 use rand::{random_bool, random_range};
 use strum::VariantArray;
 

@@ -268,6 +268,10 @@ fn compare_history(seed: u64) -> (History, bool) {
             2 | 3 => choices.trim_oldest(&pair.old.view()),
             _ => choices.command(),
         };
+        #[expect(
+            clippy::wildcard_enum_match_arm,
+            reason = "the generator makes no other command of a later level"
+        )]
         let needed = match command {
             Command::History(HistoryCommand::Convert { .. }) => FLOOR,
             Command::History(_) => Level(4),

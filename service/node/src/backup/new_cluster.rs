@@ -6,9 +6,8 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use holdfast_api::succession::SuccessorView;
 use holdfast_core::access::{Kind, Policy};
-use holdfast_core::domain::{Command, KeyFingerprint, Level, Lineage, OperatingCommand, RestoreKind};
+use holdfast_core::domain::{Command, KeyFingerprint, Lineage, OperatingCommand, RestoreKind};
 use holdfast_core::{NamespaceName, NodeId, Revision};
 use holdfast_raft::{self as raft, OldLeases};
 use holdfast_runtime::seeded_bugs::{self, SeededBug};

@@ -3,9 +3,7 @@
 use holdfast_api::holds::{self as api, HoldView};
 use holdfast_core::LogTime;
 use holdfast_core::access::{Actor, Need, Requester, Verb};
-use holdfast_core::domain::{
-    Command, Hold, HoldKind, Level, LockCommand, LockRef, Maintenance, ReplayKey, Success,
-};
+use holdfast_core::domain::{Command, Hold, HoldKind, LockCommand, LockRef, Maintenance, ReplayKey, Success};
 use serde::{Deserialize, Serialize};
 
 use crate::auth::Identity;

@@ -4,7 +4,6 @@
 //! a subject and the next none. The first attempt therefore registers the key that it uses, and later ones with the same token
 //! find it there.
 
-use futures_util::future::BoxFuture;
 use holdfast_core::access::Requester;
 use holdfast_core::domain::{Command, Rejection, ReplayKey};
 use serde::{Deserialize, Serialize};

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use holdfast_api::operating::OperatingView;
 use holdfast_core::access::{Need, Requester};
-use holdfast_core::domain::{Command, Level, OperatingCommand};
+use holdfast_core::domain::{Command, OperatingCommand};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 

@@ -7,7 +7,7 @@ use holdfast_core::access::{
     AccessChange, Actor, Denial, Kind, NamespaceUsage, Need, Policy, Principal, Record, Requester, Subject,
     authorize,
 };
-use holdfast_core::domain::{Command, Level, Rejection, ReplayKey, Success};
+use holdfast_core::domain::{Command, Rejection, ReplayKey, Success};
 use holdfast_core::{NamespaceName, Revision};
 
 use crate::service::request::AccessRequest;

@@ -8,8 +8,7 @@ use holdfast_api::succession::{
 };
 use holdfast_core::access::{Need, Requester};
 use holdfast_core::domain::{
-    Command, HandOver, Level, Predecessor, Rejection, Replacement, SuccessionCommand, SuccessionRejection,
-    Successor,
+    Command, HandOver, Predecessor, Rejection, Replacement, SuccessionCommand, SuccessionRejection, Successor,
 };
 use holdfast_core::{NodeId, Revision};
 use holdfast_raft::ClusterLineage;

@@ -3,7 +3,6 @@
 use holdfast_api::client::ClientError;
 use holdfast_api::succession::{SuccessionView, SwitchCheck};
 use holdfast_api::terminal::printable;
-use holdfast_core::domain::Level;
 use holdfast_runtime::tls::AccessMode;
 
 use super::primary::{Sibling, serving_endpoints, siblings, still_follows};

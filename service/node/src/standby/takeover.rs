@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use holdfast_core::domain::{NewHistory, TakeOver};
 use holdfast_runtime::seeded_bugs::{SeededBug, active};
-use holdfast_storage::data_dir::StandbyMarker;
 
 use super::{Appending, Problem, contact_of_primary};
 use crate::ports::MemberListeners;

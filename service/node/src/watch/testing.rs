@@ -3,9 +3,7 @@
 
 use std::sync::Arc;
 
-use holdfast_core::domain::{
-    Change, Command, Event, Fault, Level, LockRef, Machine, MemoryTables, Proposal, View,
-};
+use holdfast_core::domain::{Change, Command, Event, Fault, LockRef, Machine, MemoryTables, Proposal, View};
 use holdfast_core::{LeaderId, LogTime, NodeId, Revision, Term};
 use parking_lot::Mutex;
 

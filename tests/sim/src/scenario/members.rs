@@ -3,7 +3,6 @@
 use anyhow::{Context, Result};
 use holdfast_api::client::Client;
 use holdfast_api::cluster::{ClusterView, MemberRole, NodeView};
-use holdfast_core::domain::LEVEL;
 use serde_json::json;
 
 use super::liveness::eventually;

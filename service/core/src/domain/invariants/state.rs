@@ -268,7 +268,7 @@ impl DecodedState {
             }
             Table::Schemas => drop(self.schemas.insert(k.last_namespace()?, row.open()?)),
             Table::SchemaDocument => drop(self.schema_documents.insert(key.to_vec(), row.open()?)),
-            Table::Retention if key.is_empty() => drop(row.open::<ClusterHistory>()?),
+            Table::Retention if key.is_empty() => row.open::<ClusterHistory>().map(drop)?,
             Table::Retention => drop(self.retentions.insert(k.last_namespace()?, row.open()?)),
             Table::Compacted => drop(self.compacted.insert(k.last_namespace()?, row.open()?)),
             Table::CompactedFolder => row.open::<Revision>().map(drop)?,

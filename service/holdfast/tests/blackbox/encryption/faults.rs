@@ -5,7 +5,7 @@ use std::io::Write as _;
 use anyhow::{Context, Result, ensure};
 use holdfast_api::client::Client;
 use holdfast_api::encryption::EncryptionState;
-use holdfast_tests::harness::{Binary, Cluster, NodeOptions, Polled, Shell, poll};
+use holdfast_tests::harness::{Cluster, Polled, Shell, poll};
 
 use super::{
     KeyFile, TIMEOUT, check_value, client, fingerprint, key, put, random_text, restart_with, wait_complete,

@@ -1,6 +1,6 @@
 //! The configurable limits of the etcd port, its namespace, and its warnings.
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Result, ensure};
 use holdfast_etcd_wire::{Empty, PutRequest, RequestOp, TxnRequest};
 use holdfast_tests::harness::{Cluster, NodeOptions, Polled, Scratch, Shell, poll};
 use tonic::Code;

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use holdfast_api::client::Client;
-use holdfast_tests::harness::{Cluster, NodeOptions, Polled, Scratch, Shell, poll};
+use holdfast_tests::harness::{Cluster, Polled, Scratch, Shell, poll};
 use serde_json::{Value, json};
 
 use super::fixture::RestFixture;

@@ -2,7 +2,7 @@
 
 use holdfast_core::SessionId;
 use holdfast_core::access::Requester;
-use holdfast_core::domain::{ClaimRef, Command, Level, Rejection, Success, WaitRef};
+use holdfast_core::domain::{ClaimRef, Command, Rejection, Success, WaitRef};
 use serde::{Deserialize, Serialize};
 
 use crate::service::acquire::ended;

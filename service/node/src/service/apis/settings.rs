@@ -20,7 +20,7 @@ use crate::config::NodeConfig;
 use crate::service::forward::{Lane, Operation};
 use crate::service::route::Effect;
 use crate::service::status::api_id;
-use crate::service::{Result, Service, ServiceError};
+use crate::service::{Result, Service};
 
 /// The time between two comparisons: before the first result, while there is a problem, and otherwise.
 const FIRST_PERIOD: Duration = Duration::from_millis(100);

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use holdfast_api::releases::ConsumerReport;
 use holdfast_core::access::Resource;
-use holdfast_core::domain::Level;
 use holdfast_core::{NamespaceName, Revision};
 use holdfast_runtime::serving::Work;
 use parking_lot::Mutex;

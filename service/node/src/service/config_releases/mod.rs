@@ -20,7 +20,7 @@ mod status;
 use holdfast_api::releases as api;
 use holdfast_core::access::Actor;
 use holdfast_core::domain::{
-    Author, Cohort, Command, HistoryCommand, Level, Release, ReleaseAction, ReleaseCommand, ReplayKey,
+    Author, Cohort, Command, HistoryCommand, Release, ReleaseAction, ReleaseCommand, ReplayKey,
     RolloutOptions, Success,
 };
 use holdfast_core::{LogTime, NamespaceName, Revision};

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use holdfast_core::agreement::Standing;
-use holdfast_core::domain::{Command, ConfigItem, EtcdCommand, HistoryCommand, Level, Retention};
+use holdfast_core::domain::{Command, ConfigItem, EtcdCommand, HistoryCommand, Retention};
 use holdfast_core::{NamespaceName, NodeId, Revision};
 
 use crate::service::request::AccessRequest;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_core::domain::{
-    Command, ImportStep, Level, Rejection, Success, TreeAction, TreeCommand, ZnodeAccess, ZnodeOp, ZnodeRead,
+    Command, ImportStep, Rejection, Success, TreeAction, TreeCommand, ZnodeAccess, ZnodeOp, ZnodeRead,
     ZnodeView,
 };
 use holdfast_core::znode::flags;

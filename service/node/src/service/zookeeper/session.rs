@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use holdfast_core::access::{Requester, Resource};
 use holdfast_core::domain::{
-    Command, Level, Rejection, SessionState, Success, TreeAction, ZnodeAccess, ZnodeEvent, ZnodeOp,
-    ZnodeOutcome, ZnodeRead, ZnodeView,
+    Command, Rejection, SessionState, Success, TreeAction, ZnodeAccess, ZnodeEvent, ZnodeOp, ZnodeOutcome,
+    ZnodeRead, ZnodeView,
 };
 use holdfast_core::znode::{Acl, Code, Identity};
 use holdfast_core::{NamespaceName, Revision, SessionId};

@@ -1,7 +1,7 @@
 //! A successor retires the cluster that it has replaced, also if the regions share no token and no CA.
 
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use holdfast_api::access::Binding;
@@ -15,7 +15,7 @@ use holdfast_tests::harness::{
 
 use super::switchover::{check_returns_retired, following, switchover, wait_ended};
 use super::{flags, wait_caught_up, wait_cause};
-use crate::recovery::{TIMEOUT, check_value, client, cluster_id, impatient, put, refusal, run};
+use crate::recovery::{TIMEOUT, check_value, client, cluster_id, put, refusal, run};
 
 /// A primary and its standby, each with its own CA and admin token.
 struct Regions {

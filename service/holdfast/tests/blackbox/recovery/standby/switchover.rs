@@ -6,7 +6,7 @@ use anyhow::{Context, Result, ensure};
 use holdfast_api::client::{Client, WatchItem};
 use holdfast_api::query::EventsQuery;
 use holdfast_etcd_wire::{LeaseGrantRequest, LeaseId, LeaseResponse};
-use holdfast_tests::harness::{Cluster, GrpcClient, NodeOptions, Polled, Scratch, Shell, poll};
+use holdfast_tests::harness::{Cluster, GrpcClient, NodeOptions, Polled, Shell, poll};
 use serde_json::{Value, json};
 
 use super::{flags, start, stores, wait_caught_up, wait_cause};

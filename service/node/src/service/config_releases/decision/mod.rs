@@ -20,7 +20,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_core::domain::{Cohort, Rollout, RolloutOptions, RolloutStep};
+use holdfast_core::domain::{Cohort, Rollout, RolloutOptions};
 use tokio::time::Instant;
 
 use self::describe::{brief, wait, wait_for_pause};

@@ -271,7 +271,7 @@ fn bad_if_it_kills_the_consumers_that_have_just_replaced_others() {
 
 #[test]
 fn bad_if_it_fails_the_health_checks_of_its_share() {
-    let mut world = World::new(10, &[20]);
+    let world = World::new(10, &[20]);
     let script =
         |world: &mut World| world.processes.iter_mut().for_each(|it| it.is_ill = it.report.received == NEW);
     let world = expect(world, End::Failure, script);
@@ -281,7 +281,7 @@ fn bad_if_it_fails_the_health_checks_of_its_share() {
 #[test]
 fn a_share_is_rounded_up_at_every_size() {
     for (pods, share) in [(3, 1), (41, 13), (1_000, 300)] {
-        let mut world = World::new(pods, &[30]);
+        let world = World::new(pods, &[30]);
         let script = |world: &mut World| assert!(!is_at(world, (1, 50)) || world.reached.len() == share);
         expect(world, End::Current, script);
     }
