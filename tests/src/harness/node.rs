@@ -28,8 +28,6 @@ const DISK_RESERVE: [&str; 2] = ["--disk-reserve-bytes", "1048576"];
 /// The arguments that each node replaces by the addresses of its optional APIs.
 const OPTIONAL_ADDRESSES: [&str; 2] = ["{etcd}", "{zookeeper}"];
 
-const LEVEL_MAX_ENV: &str = "HOLDFAST_MAX_CLUSTER_LEVEL";
-
 /// Start options of a node, in addition to its name, directory and addresses.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NodeOptions {
@@ -57,7 +55,7 @@ impl NodeOptions {
     /// Starts a new cluster at a level below that of its build.
     #[must_use]
     pub fn with_level_max(mut self, level: u32) -> Self {
-        self.env.push((LEVEL_MAX_ENV.to_owned(), level.to_string()));
+        self.env.push(("HOLDFAST_MAX_CLUSTER_LEVEL".to_owned(), level.to_string()));
         self
     }
 
@@ -228,11 +226,6 @@ impl Node {
     /// Sets an environment variable. Takes effect at the next start.
     pub fn set_env(&mut self, name: &str, value: &str) {
         self.options.env.push((name.to_owned(), value.to_owned()));
-    }
-
-    /// Lifts the limit of [`NodeOptions::with_level_max`]. Takes effect at the next start.
-    pub fn lift_level_max(&mut self) {
-        self.options.env.retain(|(name, _)| name != LEVEL_MAX_ENV);
     }
 
     /// Picks new addresses after a first start found one in use. No other node may know the old ones. Does nothing on a
