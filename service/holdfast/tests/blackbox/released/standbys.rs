@@ -174,13 +174,13 @@ async fn after_a_planned_switch_and_a_kill_only_the_successor_serves() -> Result
     check_grants_nothing(&retired).await?;
 
     let successor = store.resume(&["standby"]).await?;
-    check_has_everything(case, &successor.nodes()[0]).await
+    check_has_everything(case, &successor.nodes()[0], &[]).await
 }
 
-async fn check_has_everything(case: Fixture, successor: &Node) -> Result<()> {
+async fn check_has_everything(case: Fixture, successor: &Node, ignored: &[&str]) -> Result<()> {
     let http = http_builder().build()?;
     for exchange in case.exchanges()? {
-        exchange.repeat(successor, &http, &[]).await?;
+        exchange.repeat(successor, &http, ignored).await?;
     }
     Ok(())
 }
@@ -203,10 +203,10 @@ async fn the_copy_of_an_interrupted_promotion_says_how_to_finish_it() -> Result<
     check_grants_nothing(&primary).await?;
     let standby = start_standby(case, &store, &primary).await?;
     Shell::without_endpoint()?.text(&["standby", "switchover", &standby.api_url()])?;
-    check_has_everything(case, &standby).await?;
+    check_has_everything(case, &standby, &[]).await?;
     drop((primary, standby));
 
-    // The advice for a copy that it has named.
+    // The advice for a copy that it has named. The promotion has moved the revision ahead.
     std::fs::remove_file(copy.data_dir().join("AWAITS_HANDOVER"))?;
-    check_has_everything(case, &store.resume(&["promoted"]).await?.nodes()[0]).await
+    check_has_everything(case, &store.resume(&["promoted"]).await?.nodes()[0], &["revision"]).await
 }

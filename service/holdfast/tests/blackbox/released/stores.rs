@@ -1,7 +1,9 @@
 //! The data directories of a killed cluster give the same responses, and rise to the floor.
 
+use std::time::Duration;
+
 use anyhow::{Context, Result, ensure};
-use holdfast_tests::harness::{AccessMode, Cluster, Polled, Security, Shell, poll};
+use holdfast_tests::harness::{AccessMode, Cluster, Polled, Security, Shell, poll, poll_every};
 use serde_json::json;
 
 use super::exchanges::{RecordedExchange, last_revision};
@@ -83,7 +85,7 @@ fn pass_locks_on(release: Fixture, cluster: &Cluster) -> Result<()> {
 /// The members compare their hashes every two seconds.
 async fn wait_for_equal_hashes(cluster: &Cluster) -> Result<()> {
     let shell = Shell::at(&cluster.endpoints())?;
-    poll("all members to have the same state hash", TIMEOUT, async || {
+    poll_every(Duration::from_millis(500), "all members to have the same state hash", TIMEOUT, async || {
         let status = shell.json(&["cluster", "status"]).unwrap_or_default();
         let members = status["members"].as_array().into_iter().flatten();
         let agreed = members.filter(|member| member["state_hash_ok"] == true).count();
