@@ -18,6 +18,8 @@ fn with_old(mut model: ClusterModel, slots: &[u32]) -> ClusterModel {
     }
     model.steps.clear();
     model.change_template("b");
+    // The model of standbys computes its hash from the pods.
+    model.desired.pods.image.reference = "b".to_owned();
     model
 }
 
