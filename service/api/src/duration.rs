@@ -7,7 +7,7 @@ use jiff::fmt::friendly::SpanParser;
 
 /// A number with more digits than this can exceed the range of jiff, depending on its unit.
 const SAFE_DIGITS_MAX: usize = 6;
-/// That range, which is about 20,000 years.
+/// The longest duration: the most days that jiff reads, which are about 20,000 years.
 const MILLIS_MAX: u64 = 7_304_484 * 86_400_000;
 
 /// The error returned when a duration cannot be parsed.
@@ -21,7 +21,7 @@ pub enum DurationError {
         "expected numbers with units (d, h, m, s or ms), largest first, such as 15s, 500ms, 1.5s, 1m30s or 7d"
     )]
     Malformed,
-    /// A number stands for more than 20,000 years.
+    /// The duration exceeds about 20,000 years.
     #[error("the duration is too long")]
     TooLong,
 }
@@ -47,10 +47,10 @@ pub fn parse(text: &str) -> Result<Duration, DurationError> {
         .parse_span(text)
         .and_then(|span| span.to_duration(SpanRelativeTo::days_are_24_hours()));
     let is_huge = text.split(|c: char| !c.is_ascii_digit()).any(|digits| digits.len() > SAFE_DIGITS_MAX);
-    match duration {
-        Ok(duration) => Ok(duration.unsigned_abs()),
-        Err(_) if is_huge => Err(DurationError::TooLong),
-        Err(_) => Err(DurationError::Malformed),
+    match duration.map(|duration| duration.unsigned_abs()) {
+        Ok(duration) if duration <= Duration::from_millis(MILLIS_MAX) => Ok(duration),
+        Err(_) if !is_huge => Err(DurationError::Malformed),
+        Ok(_) | Err(_) => Err(DurationError::TooLong),
     }
 }
 
@@ -119,7 +119,7 @@ mod tests {
                 assert_eq!(parse(&format!("{number}{unit}")), expected);
                 assert_eq!(parse(&format!("{number:018}{unit}")), expected);
             }
-            assert_eq!(parse(&format!("{}{unit}", 2 * largest)), Err(DurationError::TooLong));
+            assert_eq!(parse(&format!("{}{unit}", largest + 1)), Err(DurationError::TooLong));
         }
     }
 
