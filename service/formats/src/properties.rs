@@ -1,6 +1,7 @@
 //! Reads Java properties.
 
 use holdfast_api::text::{self, TextError};
+use holdfast_types::limits::{ANY_KEY_BYTES_MAX, BATCH_BYTES_MAX};
 use java_properties::{LineContent, PropertiesIter};
 
 use crate::{Assignment, InputError};
@@ -16,6 +17,12 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<String, TextError> {
 
 pub(crate) fn parse(text: &str) -> Result<Vec<Assignment>, InputError> {
     let prepared = prepare(text);
+    // The parser is slow on long lines. An escape stands for at least one byte in place of at most six.
+    for (number, line) in (1..).zip(prepared.lines()) {
+        if line.trim_start().len() > BATCH_BYTES_MAX + ANY_KEY_BYTES_MAX + 5 * line.matches('\\').count() {
+            return Err(InputError::at(number, format!("the value is larger than {BATCH_BYTES_MAX} bytes")));
+        }
+    }
     let mut pairs = Vec::new();
     for line in PropertiesIter::new(prepared.as_bytes()) {
         let line = line.map_err(|error| {

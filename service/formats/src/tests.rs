@@ -249,6 +249,11 @@ fn an_error_names_the_line_and_the_cause() {
         (".env", "A=1\nB=\"x\nC=1", "line 2: the quote \" is not closed"),
         (".env", "A='x' y", "line 1: text follows the closing quote"),
         (".env", &large, "line 2: key \"B\": the value is larger than 3145728 bytes"),
+        (
+            "a.properties",
+            &format!("{large}{large}").replace("A=1\n", ""),
+            "line 1: the value is larger than 3145728 bytes",
+        ),
         ("a.properties", "a=1\nb=C:\\users", "line 2: invalid \\uXXXX escape"),
     ] {
         let message = import(name, text).unwrap_err().to_string();
