@@ -8,11 +8,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use clap::ValueEnum;
 use holdfast_api::client::ConfigSnapshot;
 use holdfast_api::config::ConfigItem;
+use holdfast_api::text::TextError;
 use holdfast_runtime::document::parameter;
-use holdfast_types::limits::BATCH_KEYS_MAX;
+use holdfast_types::limits::{BATCH_BYTES_MAX, BATCH_KEYS_MAX};
 
-use crate::limits::{Budget, INPUT_BYTES_MAX_DEFAULT};
-use crate::read::{decode, read_file};
+use crate::limits::Budget;
+use crate::read::{decode, parse};
 use crate::{Input, InputError, InputFormat, ReadOptions, env, json, layout, leaf, value, write, yaml};
 
 /// The text that stands for a secret value.
@@ -104,16 +105,18 @@ impl DocumentFormat {
         }
     }
 
-    fn read(self, bytes: &[u8], bytes_max: u64) -> Result<Input, InputError> {
-        let options =
-            ReadOptions { format: Some(self.input()), bytes_max: Some(bytes_max), ..ReadOptions::default() };
-        read_file(bytes, None, options)
+    fn read(self, bytes: &[u8], budget: Budget) -> Result<Input, InputError> {
+        if budget.bytes_max < bytes.len() as u64 {
+            return Err(TextError::TooLarge(budget.bytes_max).into());
+        }
+        let options = ReadOptions { format: Some(self.input()), ..ReadOptions::default() };
+        parse(&decode(bytes, options.format)?, self.input(), options, budget)
     }
 
     /// Returns the name that an item has in a document, if it is read as one item there.
     fn name_of(self, item: &ConfigItem) -> Option<String> {
         let [only] = self
-            .read(self.write(std::slice::from_ref(item))?.as_bytes(), u64::MAX)
+            .read(self.write(std::slice::from_ref(item))?.as_bytes(), Budget::UNLIMITED)
             .ok()?
             .items
             .try_into()
@@ -183,7 +186,8 @@ impl Document {
             let text = format
                 .write(&Vec::from_iter(named.values().map(|(_, visible)| visible.clone())))
                 .unwrap_or_default();
-            let read = format.read(text.as_bytes(), u64::MAX).map(|input| input.items).unwrap_or_default();
+            let read =
+                format.read(text.as_bytes(), Budget::UNLIMITED).map(|input| input.items).unwrap_or_default();
             let read = BTreeMap::from_iter(read.into_iter().map(|item| (item.key.clone(), item)));
             let count = named.len();
             named.retain(|name, _| read.contains_key(name));
@@ -217,9 +221,8 @@ impl Document {
     /// # Errors
     /// The mistake, with its line.
     pub fn edit(&self, text: &[u8]) -> Result<Edit, InputError> {
-        // However large the prefix is, its own text stays within the limits.
-        let bytes_max = INPUT_BYTES_MAX_DEFAULT.max(16 * self.text.len() as u64);
-        let Input { items, lines, notices, skipped_profile, .. } = self.format.read(text, bytes_max)?;
+        let budget = Budget::of_edit(&self.text, self.shown.keys());
+        let Input { items, lines, notices, skipped_profile, .. } = self.format.read(text, budget)?;
         if items.len() > self.shown.len() + BATCH_KEYS_MAX {
             return Err(InputError::TooMany(BATCH_KEYS_MAX, "new keys, which one revision cannot hold"));
         }
@@ -285,6 +288,13 @@ impl Document {
         };
         changes.extend(missing.into_values().map(deleted));
         changes.retain(|change| change.old != change.new);
+        let written = changes.iter().filter_map(|change| change.new.as_ref()?.value.as_ref());
+        if written.map(Vec::len).sum::<usize>() > BATCH_BYTES_MAX {
+            return Err(InputError::TooMany(
+                BATCH_BYTES_MAX,
+                "bytes of new values, which one revision cannot hold",
+            ));
+        }
         Ok(Edit { changes, notices })
     }
 

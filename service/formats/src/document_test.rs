@@ -169,9 +169,23 @@ fn a_new_property_joins_its_folder_and_neither_yaml_nor_a_mask_is_saved_as_one()
 }
 
 #[test]
-fn an_edit_with_more_new_keys_than_a_revision_holds_is_refused() {
+fn an_edit_with_more_than_a_revision_holds_is_refused() {
     let document = shop(DocumentFormat::Yaml);
     let added = String::from_iter((0..10_001).map(|index| format!("k{index}: 1\n")));
     let error = edit(&document, "debug:", &format!("{added}debug:")).unwrap_err();
     assert_eq!(error, "it has more than 10000 new keys, which one revision cannot hold");
+    let repeated = format!("a: &a {}\nb: *a\nc: *a\nd: *a\ndebug:", "x".repeat(1 << 20));
+    let error = edit(&document, "debug:", &repeated).unwrap_err();
+    assert_eq!(error, "it has more than 3145728 bytes of new values, which one revision cannot hold");
+    let error = edit(&document, "debug:", &format!("a: [{}0]\ndebug:", "0,".repeat(60_000))).unwrap_err();
+    assert!(error.starts_with("it has more than 50") && error.ends_with(" values"), "{error}");
+}
+
+#[test]
+fn a_document_may_have_more_values_than_an_edit_may_add() {
+    let items = import("a.json", &format!("{{\"a\":[{}0],\"b\":1}}", "0,".repeat(60_000)));
+    for format in [DocumentFormat::Yaml, DocumentFormat::Json, DocumentFormat::Toml] {
+        let document = Document::new(&items, format, |_| false);
+        assert_eq!(edit(&document, "1", "2").unwrap(), ["b=2 application/json"], "{format:?}");
+    }
 }

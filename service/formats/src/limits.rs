@@ -9,9 +9,11 @@ const ARCHIVE_LINES_MAX_DEFAULT: usize = 2_000_000;
 /// The largest directory by default.
 const DIRECTORY_BYTES_MAX_DEFAULT: u64 = 64 << 20;
 /// The largest file in another format by default.
-pub(crate) const INPUT_BYTES_MAX_DEFAULT: u64 = 8 << 20;
+const INPUT_BYTES_MAX_DEFAULT: u64 = 8 << 20;
 /// The values of such a file, or the entries of a directory, by default.
 const VALUES_MAX_DEFAULT: usize = 200_000;
+/// The values that an edit may add to a document. All its changes must fit one revision.
+const ADDED_VALUES_MAX: usize = 50_000;
 /// The length for which a key counts once more. Each key repeats the names above it, so keys can be far larger than their file.
 const KEY_BYTES_PER_VALUE: usize = 256;
 
@@ -37,6 +39,19 @@ impl Budget {
 
     pub(crate) fn of_file(bytes_max: Option<u64>) -> Self {
         Self::new(bytes_max, INPUT_BYTES_MAX_DEFAULT, VALUES_MAX_DEFAULT)
+    }
+
+    /// For an edit of this text, which has these keys. However large the text is, it stays within the limits itself.
+    pub(crate) fn of_edit<'a>(text: &str, keys: impl Iterator<Item = &'a String>) -> Self {
+        // In every format, each value starts or ends with one of these.
+        let values = text.bytes().filter(|byte| matches!(byte, b'\n' | b',' | b'.' | b'[' | b'{')).count();
+        let long_keys: usize = keys.map(|key| key.len() / KEY_BYTES_PER_VALUE).sum();
+        Self {
+            // UTF-16 and CRLF make the same text larger.
+            bytes_max: INPUT_BYTES_MAX_DEFAULT + 4 * text.len() as u64,
+            count_max: ADDED_VALUES_MAX + 2 * values + long_keys,
+            count: 0,
+        }
     }
 
     /// A larger size than the default raises the count by the same factor, rounded up.

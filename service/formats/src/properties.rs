@@ -39,6 +39,14 @@ pub(crate) fn parse(text: &str) -> Result<Vec<Assignment>, InputError> {
     Ok(pairs)
 }
 
+/// Returns a notice if a value is in quotes, which Java does not remove.
+pub(crate) fn quote_notice(Assignment { line, value, .. }: &Assignment) -> Option<String> {
+    let is_quoted = ['"', '\'']
+        .into_iter()
+        .any(|quote| value.strip_prefix(quote).is_some_and(|rest| rest.ends_with(quote)));
+    is_quoted.then(|| format!("line {line}: the quotes stay part of the value"))
+}
+
 /// Works around the parser, which rejects two things that Java accepts: `\u` in comments, and surrogate pairs.
 /// The byte order mark makes it read UTF-8.
 fn prepare(text: &str) -> String {

@@ -80,7 +80,7 @@ pub(crate) fn decode(bytes: &[u8], format: Option<InputFormat>) -> Result<String
     }
 }
 
-fn parse(
+pub(crate) fn parse(
     text: &str,
     format: InputFormat,
     options: ReadOptions<'_>,
@@ -136,7 +136,9 @@ fn parse_flat(
     } else if format == InputFormat::Ini {
         ini::parse(text, budget, &mut entries.notices)?
     } else {
-        properties::parse(text)?
+        let pairs = properties::parse(text)?;
+        entries.notices.extend(pairs.iter().filter_map(properties::quote_notice));
+        pairs
     };
     // Spring separates the documents of a file by these comments.
     let is_end = |(_, line): &(usize, &str)| matches!(line.trim_end(), "#---" | "!---");

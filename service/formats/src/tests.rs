@@ -203,6 +203,13 @@ fn env_values_are_unquoted_but_never_expanded() {
 }
 
 #[test]
+fn a_property_keeps_its_quotes_with_a_notice() {
+    let text = "a=\"x\"\nb=\"\nc=it's\n";
+    assert_eq!(lines("a.properties", text), ["a=\"x\"", "b=\"", "c=it's"]);
+    assert_eq!(import("a.properties", text).unwrap().notices, ["line 1: the quotes stay part of the value"]);
+}
+
+#[test]
 fn any_key_keeps_the_keys_of_every_format_unchanged() {
     let dump = r#"{"header":{"cluster_id":1,"revision":3},"kvs":[{"key":"L2E="},{"key":"YQ=="},{"key":"YS8="},{"key":"Yv8="}]}"#;
     for (name, text, keys) in [
