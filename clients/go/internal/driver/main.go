@@ -135,6 +135,10 @@ func (d *driver) execute(ctx context.Context, c command) (object, error) {
 	case "end_session":
 		return object{}, d.sessions[c.Session].Close()
 	case "lock":
+		if lock != nil {
+			// In Go, only its context makes a call look like part of the work under a handle.
+			ctx = context.WithoutCancel(lock.Context())
+		}
 		return d.lock(ctx, c)
 	case "holding":
 		names := []string{}
