@@ -264,10 +264,10 @@ fn a_config_write_reads_and_writes_few_rows() {
     let proposal = store.proposal(super::put("k", "two"), None);
     let mut batch = store.machine.batch(&counted);
     assert!(batch.apply(leader(), &proposal).unwrap().outcome.is_ok());
-    // The metadata, the key's head, the version, the change row for watches, and the superseded
-    // row.
-    assert_eq!(batch.finish().len(), 5);
-    assert_eq!((counted.gets.get(), counted.scans.get()), (2, 0));
+    // The metadata, the key's head, the version, and the superseded row.
+    assert_eq!(batch.finish().len(), 4);
+    // The namespace, its schemas, its tree and its size, and the key's head.
+    assert_eq!((counted.gets.get(), counted.scans.get()), (5, 0));
 }
 
 #[test]

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::retention::delete;
 use super::{CheckedStore, default_ns, put, rev};
 use crate::Random;
-use crate::domain::{EtcdOp, EtcdRange, EtcdResult, EtcdTxn, KeySpan, RangeResult, ReadBudget};
+use crate::domain::{EtcdOp, EtcdRange, EtcdResult, EtcdTxn, FLOOR, KeySpan, RangeResult, ReadBudget};
 
 /// Returns `None` if it examines more than `keys` rows.
 fn read(store: &CheckedStore, range: EtcdRange, keys: u64) -> Option<RangeResult> {
@@ -21,15 +21,13 @@ fn read(store: &CheckedStore, range: EtcdRange, keys: u64) -> Option<RangeResult
 }
 
 #[test]
-fn a_range_has_the_keys_of_its_revision() {
-    check_every_revision(CheckedStore::founded(), 500, 0);
+fn a_range_has_the_keys_of_its_revision_in_whole_rows() {
+    check_every_revision(CheckedStore::founded_at(4), 500, 0);
 }
 
 #[test]
 fn so_it_has_in_the_version_log_beside_a_key_with_many_pages() {
-    let mut store = CheckedStore::founded();
-    store.apply_all([super::versions::convert(1)]);
-    check_every_revision(store, 900, 40);
+    check_every_revision(CheckedStore::founded(), 900, 40);
 }
 
 fn check_every_revision(mut store: CheckedStore, writes: usize, busy_percent: u64) {
@@ -83,8 +81,12 @@ fn check_every_revision(mut store: CheckedStore, writes: usize, busy_percent: u6
 
 #[test]
 fn a_small_range_does_not_pay_for_the_changes_since_its_revision() {
-    let mut store = CheckedStore::founded();
-    store.apply_all((0..2_000).map(|number| put(&format!("a/{}", number % 20), "v")));
-    let range = EtcdRange { span: KeySpan::prefix("a/".into()), at: Some(rev(21)), ..EtcdRange::default() };
-    assert_eq!(read(&store, range, 120).map(|found| found.count), Some(20));
+    // In the version log, each of the 20 keys has six pages and a head.
+    for (level, rows) in [(4, 120), (FLOOR.0, 20 * 7)] {
+        let mut store = CheckedStore::founded_at(level);
+        store.apply_all((0..2_000).map(|number| put(&format!("a/{}", number % 20), "v")));
+        let range =
+            EtcdRange { span: KeySpan::prefix("a/".into()), at: Some(rev(21)), ..EtcdRange::default() };
+        assert_eq!(read(&store, range, rows).map(|found| found.count), Some(20), "level {level}");
+    }
 }

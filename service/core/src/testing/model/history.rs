@@ -216,6 +216,7 @@ impl Model {
             );
             if of_locks {
                 self.log.push((*revision, self.clock, change.clone()));
+                self.single_events += usize::from(self.level < Level(5));
             }
         }
     }
@@ -224,14 +225,23 @@ impl Model {
         let max = self.settings.events_max;
         let too_many = max < self.log.len() as u64;
         let kept = if too_many { max - max / 64 } else { max };
-        for _ in 0..limits::DROPPED_PER_ENTRY_MAX {
-            let Some((revision, at, _)) = self.log.first() else { return };
-            let old = self.settings.events_ms <= self.clock.ms_since(*at);
+        // Single rows go one by one, and only a page of them. The others go with their whole revision.
+        let mut singles_left = limits::DROPPED_PER_ENTRY_MAX;
+        while singles_left > 0
+            && let Some(&(revision, at, _)) = self.log.first()
+        {
+            let old = self.settings.events_ms <= self.clock.ms_since(at);
             if !old && self.log.len() as u64 <= kept {
                 return;
             }
-            self.log_dropped = self.log_dropped.max(*revision);
-            self.log.remove(0);
+            self.log_dropped = self.log_dropped.max(revision);
+            if self.single_events == 0 {
+                self.log.retain(|(of, _, _)| *of != revision);
+            } else {
+                self.log.remove(0);
+                self.single_events -= 1;
+                singles_left -= 1;
+            }
         }
     }
 }

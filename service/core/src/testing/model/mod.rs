@@ -239,7 +239,7 @@ pub struct Model {
     pub config: Vec<(Revision, ConfigSnapshot)>,
     /// The versions that compaction has left.
     pub versions: Vec<ModelVersion>,
-    /// The config changes that compaction has left.
+    /// The config changes that have a row of their own, until a compaction deletes it.
     pub changes: BTreeSet<(Revision, NamespaceName, ConfigKey)>,
     /// The newest revision of which a superseded version or a delete was dropped.
     pub compacted: Revision,
@@ -253,6 +253,8 @@ pub struct Model {
     pub removed: BTreeSet<NodeId>,
     /// The ends of explicit sessions whose claims' tombstones may still be there.
     ended_with_tombstones: Vec<(LogTime, Revision, SessionId)>,
+    /// The number of events at the start of the log that are single rows.
+    single_events: usize,
     /// The highest level of any entry.
     level: Level,
     /// The revisions between a restored copy and its new history.

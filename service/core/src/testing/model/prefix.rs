@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::config::next_item;
-use super::{Model, ModelItem};
+use super::{Model, ModelItem, ModelVersion};
 use crate::domain::{
     BatchOutcome, BatchValue, Event, Outcome, Rejection, RollbackPrefix, Success, WriteBatch,
 };
@@ -56,10 +56,10 @@ impl Model {
         if since < self.compacted {
             return Err(Rejection::RevisionCompacted { oldest: self.compacted });
         }
-        let changes = self.changes.iter();
-        let changes =
-            changes.filter(|(at, of, key)| since < *at && of == namespace && key.has_prefix(prefix));
-        Ok(changes.map(|(at, _, key)| (key.clone(), *at)).collect())
+        let is_change = |it: &&ModelVersion| {
+            since < it.revision && it.namespace == *namespace && it.key.has_prefix(prefix)
+        };
+        Ok(self.versions.iter().filter(is_change).map(|it| (it.key.clone(), it.revision)).collect())
     }
 
     fn check_unchanged(

@@ -24,6 +24,7 @@ impl Model {
         self.note_idle_locks();
         self.compacted = *revision;
         self.log.clear();
+        self.single_events = 0;
         self.log_dropped = *revision;
         self.note_membership(&BTreeSet::from([*member]));
     }
