@@ -182,7 +182,7 @@ pub(crate) async fn raise_level(State(app): State<Arc<App>>, request: Request) -
     let (context, body) = Context::without_query(request)?;
     let admin = app.service.cluster_admin(&context.caller).await?;
     let (RaiseLevelRequest { level }, _) = request::json(&context, body).await?;
-    if Level(level) < Level::FIRST {
+    if level == 0 {
         return Err(invalid_field("/level", "the lowest cluster level is 1".to_owned()));
     }
     // A cluster can pass a level by itself, which must not fail the scripts that ask for that level.
