@@ -38,7 +38,7 @@ pub enum SeededBug {
     WatchResumeInclusive,
     /// Nothing is written while the membership changes.
     ChangeStopsWrites,
-    /// An injected fault: the leader promotes a member by joint consensus, as 0.2.0 does, and crashes after the first entry.
+    /// An injected fault: the leader promotes a member by joint consensus, as in an old log, and crashes after the first entry.
     ChangeLeftHalfDone,
     /// The log is purged below each new snapshot, even while a member installs the previous one.
     LogDroppedUnderJoin,

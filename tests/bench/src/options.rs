@@ -85,7 +85,7 @@ pub(super) struct BenchOptions {
     /// Give every measurement a new cluster. By default, put, get, mixed, lock-cycle, contended and sessions share aged ones
     #[arg(long)]
     pub(super) new_store: bool,
-    /// Send each keepalive of `sessions` and each release of `contended` by itself, as earlier releases require
+    /// Send each keepalive of `sessions` and each release of `contended` by itself, as a client without batches does
     #[arg(long)]
     pub(super) separate: bool,
     /// Leaders killed by `failover`, and stopped by `silent-leader`

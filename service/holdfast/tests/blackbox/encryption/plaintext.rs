@@ -50,7 +50,7 @@ impl Markers {
             TreeClient::connect(cluster.wait_zookeeper().await?[0], ConnectRequest::new(40_000)).await?;
         tree.run(Request::create(format!("/{folder}"), markers.add("ZooKeeper"), 0)).await?;
 
-        // At level 5, so many new versions are written as a file of their own.
+        // So many new versions are written as a file of their own.
         let value = markers.add("an ingested file");
         let puts = (0..120).map(|number| json!({ "put": { "key": format!("{folder}/{number}"), "value": value.clone() + &random_text(500) } }));
         http.post(url("txn"))

@@ -44,17 +44,6 @@ fn set_unchanged_since(sample: &mut SampleRequest<'_>, revision: u64) -> bool {
     true
 }
 
-/// Gives an acquire a lock name that needs cluster level 5.
-fn set_absolute_lock_name(sample: &mut SampleRequest<'_>) {
-    if sample.operation.path.contains("/lock-sets/") {
-        let body = serde_json::json!({ "session": "a", "locks": [{ "name": "/a" }] });
-        sample.body = Some(("application/json".to_owned(), body.to_string().into_bytes()));
-    }
-    for name in ["lock", "election"] {
-        sample.path.insert(name.to_owned(), "/a".to_owned());
-    }
-}
-
 /// The routes that a node in mode `open` has.
 fn open_routes() -> impl Iterator<Item = &'static ApiOperation> {
     document().operations.iter().filter(|route| !route.is_secure_only())
@@ -85,14 +74,7 @@ pub(crate) async fn all_rejected(
     for operation in operations {
         asked.spawn(async move {
             let mut sample = SampleRequest::of(operation);
-            if code == "not-caught-up" && sample.takes("query", "message") {
-                // A message needs cluster level 2.
-                sample.query.push("message=text".to_owned());
-            } else if code == "not-caught-up" && sample.takes("query", "lost") {
-                sample.query.push("lost=true".to_owned());
-            } else if code == "not-caught-up" && operation.refuses("wait-timeout") {
-                set_absolute_lock_name(&mut sample);
-            } else if code == "outcome-unknown" && operation.path.ends_with("/erase") {
+            if code == "outcome-unknown" && operation.path.ends_with("/erase") {
                 // The first request of an erasure reads before it writes, and so would fail definitely.
                 sample.body =
                     Some(("application/json".to_owned(), br#"{"prefix":"a","from":"key:a"}"#.to_vec()));
