@@ -68,7 +68,7 @@ pub enum ServiceError {
     /// The leader runs a release that lacks this forwarded operation.
     Unsupported,
     /// No node sends it. It keeps the positions of the later variants on the wire.
-    Reserved,
+    Relayed,
     /// The request has no valid credential.
     Unauthenticated(String),
     /// A value does not fit a schema.

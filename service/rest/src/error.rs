@@ -139,7 +139,7 @@ impl From<ServiceError> for ApiError {
             ServiceError::Unsupported => {
                 no_leader("the leader runs an older version that lacks this operation; nothing was changed")
             }
-            ServiceError::Reserved => {
+            ServiceError::Relayed => {
                 outcome_unknown("internal error: the leader sent an unknown error", false)
             }
         };
