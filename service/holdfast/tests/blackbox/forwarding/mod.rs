@@ -327,13 +327,15 @@ async fn locks_and_plain_writes_do_not_wait_for_writes_that_the_leader_holds_bac
         writers.spawn(async move {
             for _ in 0..ROUNDS {
                 let put = api.http.put(format!("{}{CONFIG}/next-level/key", api.url)).body("1");
-                rejected.send(send(put).await?.status)?;
+                // Only the seeded build gives this response, so the OpenAPI document lacks it.
+                rejected.send(put.send().await?.status())?;
             }
             anyhow::Ok(())
         });
         // The next writer does not share a batch with this one.
         follower.write("plain", &number.to_string()).await?;
     }
+    drop(rejected);
     for round in 0..ROUNDS {
         follower.hold(&format!("lock-{round}")).await?;
         follower.write("plain", "1").await?;
