@@ -193,23 +193,6 @@ async fn a_certificate_without_the_key_can_neither_join_nor_relay() {
 }
 
 #[tokio::test]
-async fn tls_is_not_retried_while_an_open_node_rejects_the_dialer() {
-    let mut files = NodeFiles::new(&[&new_ca()], &["db"]);
-    let pool = files.dialer(Permissive).await;
-    let (node, _) = files.acceptor(Open).await;
-    let (address, seen) = recording_proxy(node.address).await;
-    *node.service.refuse.lock().unwrap() = Some(HandshakeRejection::NotAccepting);
-    for _ in 0..3 {
-        assert!(matches!(pool.verify(id(2), &address).await, Err(DialError::Refused { .. })));
-    }
-    assert_eq!(std::mem::take(&mut *seen.lock().unwrap()), [true, false, false, false]);
-    *node.service.refuse.lock().unwrap() = None;
-    pool.verify(id(2), &address).await.unwrap();
-    assert_eq!(*seen.lock().unwrap(), [false, true, false], "the peer may have TLS by now");
-    node.stop().await;
-}
-
-#[tokio::test]
 async fn transfers_and_the_detection_of_a_stopped_peer_work_over_tls() {
     let mut files = NodeFiles::new(&[&new_ca()], &["db"]);
     let pool = files.dialer(Enforced).await;

@@ -51,9 +51,13 @@ async fn calls_have_golden_bytes() {
     check(FrameType::Response, 9, &[], b"", "0000000e 0105 0000000000000009 3e504dba").await;
 }
 
+fn golden_hello() -> handshake::Hello {
+    handshake::Hello { software: "0.1.0".to_owned(), ..hello(id(0x1111), id(0x2222), Channel::Control) }
+}
+
 #[tokio::test]
 async fn handshakes_have_golden_bytes() {
-    let hello = hello(id(0x1111), id(0x2222), Channel::Control);
+    let hello = golden_hello();
     let golden = "00000037 0101 0000000000000000 539fb651 48465052 01 01 0000000000001111 0000000000002222 02
         0009 636c75737465722d61 0005 302e312e30";
     check(FrameType::Hello, 0, &[], &hello.encode(&VERSIONS), golden).await;
@@ -88,7 +92,7 @@ async fn handshakes_have_golden_bytes() {
 
 #[tokio::test]
 async fn handshakes_by_key_have_golden_bytes() {
-    let hello = hello(id(0x1111), id(0x2222), Channel::Control);
+    let hello = golden_hello();
     let [dialer_nonce, acceptor_nonce]: [Nonce; 2] =
         [0_u8, 32].map(|first| std::array::from_fn(|n| first + byte(n)));
     let golden = "00000058 0101 0000000000000000 798ceb34 48465052 01 01 0000000000001111 0000000000002222 02

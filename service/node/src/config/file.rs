@@ -239,6 +239,11 @@ mod tests {
             assert!(error.contains(cause), "{error}");
         }
         let endless = read(Some("/dev/zero".as_ref())).unwrap_err();
-        assert_eq!(endless.to_string(), "--config /dev/zero: file is larger than 65536 bytes");
+        assert!(endless.to_string().starts_with("--config /dev/zero: line 1 is not UTF-8 text"), "{endless}");
+        let large = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&large, "\n".repeat(65_537)).unwrap();
+        assert!(
+            read(Some(large.path())).unwrap_err().to_string().ends_with("file is larger than 65536 bytes")
+        );
     }
 }

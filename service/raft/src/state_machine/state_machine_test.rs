@@ -48,7 +48,11 @@ async fn every_command_notifies_of_its_revision_without_a_later_entry() {
         let kind = command_kind(&proposal.command);
         // The history can record a standby, whose call a bare handle would wait for.
         handle.note_takeover();
-        let applied = handle.propose(proposal.command, None).await.unwrap();
+        let applied = match handle.propose(proposal.command, None).await {
+            // While the history has the cluster retired, such a command does not enter the log.
+            Err(crate::ProposeError::Retired) => continue,
+            applied => applied.unwrap(),
+        };
         without_events += usize::from(notified < applied.revision && applied.events.is_empty());
         while let Ok(Notice::Applied { revision, .. }) = notices.try_recv() {
             notified = revision;

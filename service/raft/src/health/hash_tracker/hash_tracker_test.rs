@@ -87,7 +87,7 @@ fn the_history_keeps_periodic_and_latest_hashes() {
 #[test]
 fn a_scan_detects_every_lost_or_changed_row() {
     let dir = TempDir::new().unwrap();
-    let (state, _) = state_after_history(&dir, 1);
+    let (state, _) = state_after_history(&dir, 4);
     let sound = || state.read(|view| verify_rows(view, || true)).unwrap();
     assert_eq!(sound(), Some(true));
     assert_eq!(state.read(|view| verify_rows(view, || false)).unwrap(), None, "the scan was stopped");
