@@ -18,7 +18,8 @@ NAMESPACE = "upgrade"
 CLUSTER = "kept"
 STORAGE = {"storage": {"size": "1Gi"}}
 SECURITY = {"mode": "Enforced", "clientCertificates": True}
-STANDBY = {"endpoints": [f"http://primary.{NAMESPACE}.svc:7700"], "replicas": 1}
+TOKEN = {"name": "primary-keys", "key": "admin-token"}
+STANDBY = {"endpoints": [f"http://primary.{NAMESPACE}.svc:7700"], "tokenSecretRef": TOKEN, "replicas": 1}
 BUCKET = {"url": "s3://backups/kept", "endpoint": f"http://s3.{NAMESPACE}.svc", "credentialsSecretRef": {"name": "s3"}}
 SCHEDULE = {"schedule": "0 3 29 2 *", "timeZone": "Europe/Paris", "s3": BUCKET, "retention": {"keep": 14}}
 # The kind, name and spec of each resource, and the condition to wait for.
