@@ -33,7 +33,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use crate::frame::{Frame, FrameError, FrameType, FramedStream, PROTOCOL_VERSION};
 use crate::limits::{CLUSTER_ID_BYTES_MAX, HANDSHAKE_TIMEOUT, SOFTWARE_BYTES_MAX};
 use crate::proof::{HandshakeRole, NONCE_BYTES, Nonce, Proof, Transcript};
-use crate::version::{self, SOFTWARE};
+use crate::version::SOFTWARE;
 
 /// The first bytes of a Hello: "Holdfast peer".
 const MAGIC: [u8; 4] = *b"HFPR";
@@ -147,20 +147,14 @@ impl ReceivedHello {
         }
         let oldest = payload.try_get_u8().map_err(|_| BROKEN)?;
         let newest = payload.try_get_u8().map_err(|_| BROKEN)?;
-        let unsupported =
-            HandshakeRejection::UnsupportedVersion { min: *VERSIONS.start(), max: *VERSIONS.end() };
         if newest < *VERSIONS.start() || *VERSIONS.end() < oldest {
-            return Ok(Err(unsupported));
+            return Ok(Err(HandshakeRejection::UNSUPPORTED));
         }
         let from = node_id(&mut payload).ok_or(BROKEN)?;
         let to = node_id(&mut payload).ok_or(BROKEN)?;
         let channel = payload.try_get_u8().ok().and_then(Channel::from_code).ok_or(BROKEN)?;
         let cluster_id = text(&mut payload, CLUSTER_ID_BYTES_MAX).ok_or(BROKEN)?;
         let software = text(&mut payload, SOFTWARE_BYTES_MAX).ok_or(BROKEN)?;
-        if version::check_peer(&software).is_err() {
-            // Such a dialer knows no closer reason. This node logs the remedy when it dials that member.
-            return Ok(Err(unsupported));
-        }
         let nonce = match payload.try_get_u8() {
             Err(_) | Ok(0) => None,
             Ok(NONCE_BYTES) => Some(*payload.first_chunk().ok_or(BROKEN)?),
@@ -268,6 +262,10 @@ impl RejectionReason {
 }
 
 impl HandshakeRejection {
+    /// This node's rejection of a dialer's version.
+    pub(super) const UNSUPPORTED: Self =
+        Self::UnsupportedVersion { min: *VERSIONS.start(), max: *VERSIONS.end() };
+
     /// Its label.
     pub const fn reason(&self) -> RejectionReason {
         match self {

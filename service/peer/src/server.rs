@@ -11,6 +11,7 @@ use bytes::{Buf, Bytes};
 use futures_util::future::FutureExt;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use holdfast_runtime::keys::SecretKey;
+use holdfast_runtime::throttle::Throttle;
 use holdfast_runtime::tls::{ChannelBinding, HANDSHAKE_RECORD, Tls};
 use holdfast_types::NodeId;
 use parking_lot::{Mutex, MutexGuard};
@@ -31,6 +32,7 @@ use crate::proof::{PeerKeys, Proof};
 use crate::service::PeerService;
 use crate::stream::{self, PeerStream};
 use crate::transfer::{self, ReceiveError};
+use crate::version;
 
 /// Accepts peers until `shutdown` fires; with `keys`, only authenticated ones. The task ends once
 /// all connections have ended. Running calls are dropped immediately, but an installation of
@@ -43,7 +45,15 @@ pub fn serve<P: PeerService>(
     tls: Option<Tls>,
     shutdown: CancellationToken,
 ) -> JoinHandle<()> {
-    let server = PeerServer { service, metrics, keys, tls, shutdown, open: Mutex::default() };
+    let server = PeerServer {
+        service,
+        metrics,
+        keys,
+        tls,
+        shutdown,
+        open: Mutex::default(),
+        version_warnings: Throttle::default(),
+    };
     tokio::spawn(Arc::new(server).run(listener))
 }
 
@@ -54,6 +64,7 @@ struct PeerServer<P> {
     tls: Option<Tls>,
     shutdown: CancellationToken,
     open: Mutex<OpenConnections>,
+    version_warnings: Throttle,
 }
 
 /// The open connections.
@@ -197,6 +208,13 @@ impl<P: PeerService> PeerServer<P> {
             Ok(greeting) => greeting,
             Err(rejection) => return Ok(Err(rejection)),
         };
+        if let Err(cause) = version::check_peer(&greeting.hello.software) {
+            // The dialer knows no closer reason, so only this node can log the remedy.
+            if self.version_warnings.admits() {
+                tracing::warn!(peer = %greeting.hello.from, "rejected a peer that {cause}");
+            }
+            return Ok(Err(HandshakeRejection::UNSUPPORTED));
+        }
         let keys = self.keys.as_ref().filter(|keys| !keys.is_optional || greeting.nonce.is_some());
         let keys = keys.map(|keys| keys.file.current());
         let challenged = handshake::challenge(link, &greeting, keys.as_deref(), binding).await?;

@@ -176,7 +176,7 @@ pub struct AccessStatus {
     pub certificate_expires_at: u64,
     /// SHA-256 of each CA certificate that the node trusts for its peers.
     pub ca_fingerprints: Vec<String>,
-    /// Whether the cluster is founded, so that it can store policy records.
+    /// Whether the cluster is bootstrapped, so that it can store policy records.
     pub policy_ready: bool,
     /// The keys that verify ServiceAccount tokens. Absent if the node has no `--kubernetes-audience`.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -196,6 +196,7 @@ fn doubt_about_rights(service: &Service, config: &StandbyConfig) -> Option<&'sta
 
 fn describe_refusal(error: &ClientError) -> String {
     match error {
+        _ if error.is_unsupported() => "the primary lacks this call; upgrade it".to_owned(),
         ClientError::Problem(problem) if matches!(problem.status(), 401 | 403) => {
             "the token in --standby-token-file may not retire the primary; give it the role admin, or run \
              `holdfast cluster retire` first"

@@ -183,7 +183,7 @@ pub(super) fn condition(stall: Option<&str>, DiskReport { has_space, sync }: Dis
 }
 
 /// Returns the cause and the description of a handshake that fails until an administrator acts.
-#[expect(clippy::wildcard_enum_match_arm, reason = "the other errors do not tell a mistake from an outage")]
+#[expect(clippy::wildcard_enum_match_arm, reason = "any other error can also be an outage")]
 fn handshake_failure(error: &CallError) -> Option<(&'static str, String)> {
     let CallError::NotSent(NotSent::Unreachable(error)) = error else { return None };
     match error {

@@ -72,7 +72,8 @@ async fn two_at_once(cluster: &Cluster) -> Result<()> {
         own.this_node.name = format!("learner-{}", own.node_id);
         anyhow::Ok(join_request(&own, TargetRole::Learner, expected.clone()))
     };
-    let (one, other) = (join(0).await?, join(1).await?);
+    let one = join(0).await?;
+    let other = join(1).await?;
     let (first, second) = tokio::join!(
         admin.send_to(0, |http, url| http.post(format!("{url}/members")).json(&one)),
         admin.send_to(1, |http, url| http.post(format!("{url}/members")).json(&other)),

@@ -28,7 +28,8 @@ async fn a_forced_switch_waits_out_the_leases_and_the_old_primary_shows_what_was
     // The standby also knows the member's own address.
     ensure!(refusal(&shell, 4, &switchover(&urls, &["--force"])).await?.contains("--ignore primary"));
     let text = run(&shell, &switchover(&urls, &["--force", "--ignore=primary"])).await?;
-    ensure!(text.contains("acknowledged after 20") && text.contains("1m30s"), "{text}");
+    // It prints what is left of the 90 s.
+    ensure!(text.contains("acknowledged after 20") && text.contains("is granted for 1m"), "{text}");
     let new = client(&standby)?;
     check_value(&new, "kept", "yes").await?;
     rejected(impatient(&new).lock(NAMESPACE, "job").acquire().await, "quiet-period")?;
