@@ -39,9 +39,14 @@ fn digest(log: &[Entry]) -> Result<String, Box<dyn std::error::Error>> {
 
 #[test]
 fn the_logs_of_each_release_give_the_state_hash_and_results_that_it_got() {
-    for (release, count) in
-        [("7091c85", 16), ("eb45051", 24), ("21fffc84", 12), ("fbbdfd7f", 12), ("295b785a", 12)]
-    {
+    for (release, count) in [
+        ("7091c85", 16),
+        ("eb45051", 24),
+        ("21fffc84", 12),
+        ("fbbdfd7f", 12),
+        ("295b785a", 12),
+        ("4d293e7d", 16),
+    ] {
         let logs: Vec<Vec<Entry>> = postcard::from_bytes(&fixture(release, "logs.postcard")).unwrap();
         let digests: Vec<String> = logs.iter().map(|log| digest(log).unwrap()).collect();
         let expected = String::from_utf8(fixture(release, "logs.digests")).unwrap();
