@@ -567,7 +567,7 @@ pub struct BlockedBy {
     ///   the cause.
     /// - `RestoreFailed`: A restore or a recovery has failed. Check the log of the
     ///   restore Job, then delete the Job to retry.
-    /// - `ImageTooOld`: A member is older than 0.4.0, or does not support `spec.level`.
+    /// - `ImageTooOld`: A member is older than the previous release, or does not support `spec.level`.
     ///   The message gives the steps to a newer `spec.image`.
     /// - `CertificateUnavailable`: The source in `spec.security.tls` has no usable
     ///   certificate. Running members keep the one that they have.
