@@ -122,6 +122,11 @@ struct FormatMarker {
     version: u64,
 }
 
+/// Returns whether a line is an item, such as `{"key":"a","value":"1"}`.
+pub(crate) fn is_item(line: &str) -> bool {
+    read_item(line, "", "", true).is_ok()
+}
+
 /// An item that a user has written.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]

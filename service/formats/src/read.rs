@@ -7,7 +7,7 @@ use std::path::Path;
 use holdfast_api::text::{self, TextError};
 use holdfast_runtime::document::Syntax;
 
-use crate::archive::Archive;
+use crate::archive::{self, Archive};
 use crate::limits::Budget;
 use crate::{
     Entries, Fidelity, Input, InputError, InputFormat, ReadOptions, directory, dumps, env, ini, json, leaf,
@@ -59,11 +59,28 @@ pub(crate) fn read_file(
     if let Some(format) = format {
         return parse(&text, format, options, budget);
     }
+    parse_piped(&text, options, budget)
+}
+
+/// Parses standard input as JSON or YAML. Refuses what is valid there, but means something else in another format.
+fn parse_piped(text: &str, options: ReadOptions<'_>, budget: Budget) -> Result<Input, InputError> {
     // A generator that fails in a pipeline leaves an empty input.
     if text.trim().is_empty() {
         return Err(InputError::at(1, "the input is empty"));
     }
-    parse(&text, InputFormat::json_or_yaml(&text), options, budget).map_err(|error| {
+    // YAML reads `MESSAGE=Error: x` as the name `MESSAGE=Error`.
+    let is_assignment = |line: &str| {
+        !line.trim_start().starts_with(['{', '[', '"', '\'', '/'])
+            && line.split(':').next().is_some_and(|name| name.contains('='))
+    };
+    let first = (1..).zip(text.lines()).find(|(_, line)| !text::is_ignored(line));
+    if let Some((at, _)) = first.filter(|(_, line)| is_assignment(line) || archive::is_item(line)) {
+        return Err(InputError::at(
+            at,
+            "this line has another meaning in another format; name its format with --format",
+        ));
+    }
+    parse(text, InputFormat::json_or_yaml(text), options, budget).map_err(|error| {
         let InputError::At(line, cause) = error else { return error };
         InputError::At(
             line,

@@ -116,12 +116,17 @@ fn the_flag_decides_the_format_then_a_header_then_the_name() {
         ("", "A=1\nB=2\n"),
         ("", "[a]\nb = 1\n"),
         ("", "a = 1\n"),
+        ("", "# a\nexport OPTS={\"a\": 1}\n"),
+        ("", "a = \"x: y\"\n"),
+        ("", "{\"key\":\"a\",\"value\":\"1\"}\n"),
         ("", "{\"key\":\"a\",\"value\":\"1\"}\n{\"key\":\"b\",\"value\":\"2\"}\n"),
     ] {
         let message = import(name, text).unwrap_err().to_string();
         assert!(message.contains("with --format"), "{name} {text:?}: {message}");
     }
     assert_eq!(lines("", "// a\n{\"a\": 1,}"), ["a=1"]);
+    assert_eq!(lines("", "url: /?a=1\n"), ["url=/?a=1"]);
+    assert_eq!(lines("", "'a=b': c\n").len(), 1);
 }
 
 #[test]
@@ -134,6 +139,7 @@ fn an_input_with_too_many_values_is_refused_in_every_format() {
         ("a.yaml", format!("a:\n{}", many("- 0\n")), "values"),
         ("a.toml", format!("a = [{}0]", many("0,")), "lines and values"),
         ("a.toml", format!("{}a = 0", many("a.")), "lines and values"),
+        ("a.toml", format!("a = [{}", many("}}}}}}}}}")), "lines and values"),
         ("a.env", many("A=1\n"), "lines"),
         ("a.ini", many("a=1\n"), "lines"),
         ("a.properties", many("\n"), "lines"),

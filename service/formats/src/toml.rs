@@ -9,10 +9,18 @@ use crate::InputError;
 use crate::limits::Budget;
 use crate::tree::{LineIndex, Member, Node, NodeKind, check_depth};
 
+/// The other tokens that count as one value. A line with a value and a comment has fewer, but each stray one costs the parser an error.
+const TOKENS_PER_VALUE: usize = 8;
+
 pub(crate) fn parse(text: &str, mut budget: Budget) -> Result<Node, InputError> {
     // The parser builds the whole document at once, with a kilobyte for each table, so count first what may start a value.
+    let mut uncounted = 0;
     for token in Source::new(text).lex() {
-        if matches!(token.kind(), Newline | Comma | Dot | LeftSquareBracket | LeftCurlyBracket) {
+        uncounted += 1;
+        if uncounted > TOKENS_PER_VALUE
+            || matches!(token.kind(), Newline | Comma | Dot | LeftSquareBracket | LeftCurlyBracket)
+        {
+            uncounted = 0;
             budget.spend(1, "lines and values")?;
         }
     }
