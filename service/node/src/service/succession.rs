@@ -270,6 +270,14 @@ impl Operation for Succeed {
     async fn execute(&self, leader: &Service, requester: &Requester) -> Result<Self::Output> {
         leader.check_privilege(&self.identity, requester, self.need())?;
         leader.check_cluster_id(&self.cluster_id)?;
+        // A successor that does not wait runs already, and recording it can only help.
+        let begins_cluster =
+            matches!(&self.command, SuccessionCommand::HandOver(it) if it.successor.is_waiting);
+        if begins_cluster && leader.raft.may_have_unrecorded_successor() {
+            let detail = "the primary was retired before its upgrade, when it could not record a successor, so one may run; \
+                          only if none does, run `holdfast cluster resume` there, and repeat this; nothing was changed";
+            return Err(ServiceError::Cluster(ClusterRefusal::MembershipChanged(None), detail.to_owned()));
+        }
         if let (SuccessionCommand::HandOver(handover), true) = (&self.command, self.is_dry_run) {
             self.rehearse(leader, &handover.successor).await?;
         } else {

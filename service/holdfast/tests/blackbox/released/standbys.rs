@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use super::exchanges::last_revision;
 use super::fixture::Store;
-use super::{Fixture, LEVEL_METRIC, RELEASES, TIMEOUT, VOTERS};
+use super::{EXIT_CONFLICT, Fixture, LEVEL_METRIC, RELEASES, TIMEOUT, VOTERS};
 
 /// The releases before these had no standbys.
 const WITH_STANDBY: &[Fixture] = RELEASES.split_at(5).1;
@@ -163,6 +163,29 @@ async fn a_primary_of_level_5_rises_only_after_its_wait_for_a_successor() -> Res
     let waited = leaderless_at.elapsed();
     ensure!(NOTICE_WINDOW <= waited, "it has risen {waited:?} after its election");
     Ok(())
+}
+
+#[tokio::test]
+#[ignore = "slow: make test-all"]
+async fn a_primary_that_was_retired_at_level_5_hands_over_only_after_it_is_resumed() -> Result<()> {
+    let case = Fixture("4d293e7d-cases/retired");
+    let store = case.unpack_at_recorded_addresses().await?;
+    let mut primary = store.node("n0")?;
+    primary.start()?;
+    check_grants_nothing(&primary).await?;
+    let standby = start_standby(case, &store, &primary).await?;
+    let shell = Shell::at(&[primary.api_url()])?;
+    let id = shell.json(&["cluster", "status"])?["cluster_id"].as_str().context("it has an id")?.to_owned();
+    // Neither of these may make it forget that a successor can run.
+    shell.text(&["cluster", "retire", "--cluster-id", &id])?;
+    ensure!(!shell.run(&["cluster", "raise-level", "--timeout=1s"])?.status.success());
+
+    let switch = ["standby", "switchover", &standby.api_url()];
+    let error = shell.refusal(EXIT_CONFLICT, &switch)?;
+    ensure!(error.contains("retired before its upgrade"), "{error}");
+    shell.text(&["cluster", "resume"])?;
+    shell.text(&switch)?;
+    check_has_everything(case, &standby, &[]).await
 }
 
 #[tokio::test]
