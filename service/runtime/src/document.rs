@@ -8,6 +8,8 @@
 //! | `plain` | For a list, in hex: which of its [ambiguous](is_ambiguous) strings were unquoted. The default is all |
 //! | `names` | A letter for each of the key's last segments: `j` continues the name before it, `e` is percent-encoded, `p` was unquoted |
 
+use std::borrow::Cow;
+
 use percent_encoding::percent_decode_str;
 
 /// The keyword of a JSON Schema that says how values are read: `parsed` or `tree`.
@@ -35,10 +37,15 @@ impl Syntax {
     }
 }
 
+/// Returns the text of a value, which is what its syntax and its schema are checked on.
+pub fn text_of(value: &[u8]) -> Result<Cow<'_, str>, String> {
+    holdfast_text::decode_exactly(value).ok_or_else(|| "not UTF-8 text; save it as UTF-8".to_owned())
+}
+
 /// Checks that a value has the syntax of its media type. The error does not quote the value.
 pub fn check_syntax(media_type: &str, value: &[u8]) -> Result<(), String> {
     let Some(syntax) = Syntax::of(media_type) else { return Ok(()) };
-    let text = &holdfast_text::read(value, u64::MAX).map_err(|error| format!("not text: {error}"))?;
+    let text = &*text_of(value)?;
     match syntax {
         Syntax::Json => serde_json::from_str::<&serde_json::value::RawValue>(text)
             .map(drop)

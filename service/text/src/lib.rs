@@ -3,6 +3,7 @@
 //! A file is UTF-8, unless a byte order mark says that it is UTF-16. Lines end with LF, CRLF or CR. Anything else is refused, because
 //! a guess or a replacement character would change a value silently.
 
+use std::borrow::Cow;
 use std::io::{self, BufRead as _, BufReader, Read};
 
 use encoding_rs::{Decoder, DecoderResult, UTF_8};
@@ -95,6 +96,13 @@ pub fn read(source: impl Read, bytes_max: u64) -> Result<String, TextError> {
         }
     }
     Ok(text)
+}
+
+/// Decodes a stored value as its readers will see it. Unlike [`read`], it changes no line end and drops only the first byte order mark.
+#[must_use]
+pub fn decode_exactly(bytes: &[u8]) -> Option<Cow<'_, str>> {
+    let (text, _, is_malformed) = UTF_8.decode(bytes);
+    (!is_malformed && !text.contains('\0')).then_some(text)
 }
 
 /// The decoder. Its text has only LF as a line end, also after the last line, and NUL in place of malformed bytes, so that one check

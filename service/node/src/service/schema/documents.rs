@@ -1,6 +1,6 @@
 //! Validation of values that are YAML or TOML, or leaves of an imported document.
 
-use holdfast_runtime::document::{Syntax, check_syntax, parameter, resolve};
+use holdfast_runtime::document::{Syntax, check_syntax, parameter, resolve, text_of};
 use jsonschema::ValidationError;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -9,11 +9,9 @@ use toml::de::{DeTable, DeValue};
 /// Returns the documents in a value, unless its media type is JSON or says nothing about its syntax.
 pub(super) fn parse(value: &[u8], media_type: &str) -> Result<Option<Vec<Value>>, String> {
     check_syntax(media_type, value).map_err(|why| format!("value is {why}"))?;
-    let text =
-        || holdfast_api::text::read(value, u64::MAX).map_err(|error| format!("value is not text: {error}"));
     Ok(match Syntax::of(media_type) {
         Some(Syntax::Yaml) => {
-            let text = text()?;
+            let text = text_of(value)?;
             let documents = serde_yaml::Deserializer::from_str(&text).map(|document| {
                 let mut document = serde_yaml::Value::deserialize(document).ok()?;
                 document.apply_merge().ok()?;
@@ -26,7 +24,7 @@ pub(super) fn parse(value: &[u8], media_type: &str) -> Result<Option<Vec<Value>>
             Some(documents)
         }
         Some(Syntax::Toml) => {
-            let text = text()?;
+            let text = text_of(value)?;
             DeTable::parse(&text)
                 .ok()
                 .map(|table| vec![of_toml(&DeValue::Table(table.into_inner()), "", &text)])

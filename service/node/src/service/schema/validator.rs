@@ -206,6 +206,19 @@ mod tests {
     }
 
     #[test]
+    fn a_document_is_checked_as_it_is_stored() {
+        let schema = json!({"x-holdfast-values": "parsed", "required": ["a"]});
+        for (text, content_type) in [
+            ("\n\u{feff}a=1\n", "application/toml"),
+            ("\ra=1\r", "application/toml"),
+            ("x: 1\n\u{feff}a: 1\n", "application/yaml"),
+        ] {
+            assert_ne!(check(&schema, text.as_bytes(), content_type), "ok", "{text:?}");
+        }
+        assert_eq!(check(&schema, b"\xef\xbb\xbfa=1\r\n", "application/toml"), "ok");
+    }
+
+    #[test]
     fn plain_text_is_validated_as_json_or_as_a_string() {
         let port = json!({"type": "integer", "maximum": 65535});
         let name = json!({"type": "string", "maxLength": 9});
