@@ -62,7 +62,7 @@ pub(super) struct ImportArgs {
     ephemeral: EphemeralPolicy,
     /// Refuse a larger input, because all of it is held in memory. A higher limit also allows more lines and values
     /// [default: 256 MiB for the output of `holdfast config export`, 64 MiB for a directory, otherwise 8 MiB]
-    #[arg(long, value_name = "BYTES")]
+    #[arg(long, value_name = "SIZE", value_parser = crate::access::parse_size)]
     max_bytes: Option<u64>,
 }
 
@@ -285,7 +285,8 @@ fn read(args: &ImportArgs) -> Result<Input, Fatal> {
         Ok(input) => input,
         Err(InputError::Text(TextError::Io(error))) => return Err(cannot_read(&path, &error)),
         Err(error @ (InputError::Text(TextError::TooLarge(_)) | InputError::TooMany(..))) => {
-            return Err(refused(&format!("{error}; raise --max-bytes, or import one prefix at a time")));
+            let remedy = "raise --max-bytes to a multiple of the default that --help shows";
+            return Err(refused(&format!("{error}; {remedy}, or import one prefix at a time")));
         }
         Err(error) => return Err(refused(&error.to_string())),
     };
