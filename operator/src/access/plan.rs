@@ -418,7 +418,8 @@ fn access_group(access: &HoldfastAccess, target: &str, inputs: &PlanInputs<'_>) 
             account_quota(subject.clone(), inputs.security, &origin)
         };
         records.push(PolicyRecord::Quota(Quota { name: name.clone(), ..quota }));
-        // Certificates from 0.3.0 are valid while the first binding has their subject. So that may keep it, but never gets it back.
+        // Certificates that an earlier operator issued are valid while the first binding has their subject.
+        // So that may keep it, but never gets it back.
         let first = inputs.current.get(&(PolicyKind::Binding, name.clone()));
         let is_kept =
             matches!(first, Some(PolicyRecord::Binding(first)) if first.subjects.contains(&subject));

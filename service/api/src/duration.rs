@@ -28,7 +28,7 @@ pub enum DurationError {
 
 /// Parses a duration in the style of Go, such as `15s`, `500ms`, `1.5s`, `1h30m` or `7d`.
 ///
-/// Units go from largest to smallest, and only the last number can have a fraction, unless it counts days. `0` needs no unit.
+/// Units go from largest to smallest, and only the last number can have a fraction. Days cannot. `0` needs no unit.
 ///
 /// # Errors
 /// [`DurationError`] if the text is not a valid duration.

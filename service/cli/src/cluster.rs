@@ -167,8 +167,8 @@ enum Command {
     /// Freeze the cluster, so that a standby can take over
     ///
     /// Afterwards the cluster serves only stale reads, backups and its standbys. It renews no
-    /// session, so promote a standby before the TTLs run out. `holdfast standby switchover` does
-    /// both in one step.
+    /// session, so run `holdfast standby switchover` before the TTLs run out. That command also
+    /// retires the cluster itself.
     #[command(after_help = "Example:
   holdfast cluster retire --cluster-id 7f3a9c0e5b1d4e62a8c4f0b2d6e8a1c3")]
     Retire(operating::RetireArgs),
