@@ -183,7 +183,7 @@ async fn a_primary_that_was_retired_at_level_5_hands_over_only_after_it_is_resum
     let switch = ["standby", "switchover", &standby.api_url()];
     let error = shell.refusal(EXIT_CONFLICT, &switch)?;
     ensure!(error.contains("retired before its upgrade"), "{error}");
-    shell.text(&["cluster", "resume"])?;
+    shell.text(&["cluster", "resume", "--yes", "--cluster-id", &id])?;
     shell.text(&switch)?;
     check_has_everything(case, &standby, &[]).await
 }
