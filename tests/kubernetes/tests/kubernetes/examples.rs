@@ -38,6 +38,7 @@ pub(crate) const ENCRYPTION: Section = Section("docs/guides/encryption.md", "On 
 pub(crate) const LOST_QUORUM: Section = Section("docs/guides/recovery.md", "A quorum, on Kubernetes");
 pub(crate) const STANDBY: Section = Section("docs/guides/standby.md", "Follow on Kubernetes");
 pub(crate) const SWITCH: Section = Section("docs/guides/standby.md", "Switch on Kubernetes");
+pub(crate) const RESTART_ALL: Section = Section("docs/guides/upgrading.md", "From 0.3.0 or earlier");
 const CREDENTIALS: &str = "docs/guides/client-credentials.md";
 pub(crate) const APIS: Section = Section(CREDENTIALS, "Prepare the cluster");
 pub(crate) const CERTIFICATE: Section = Section(CREDENTIALS, "A certificate");
@@ -191,6 +192,7 @@ mod tests {
             LOST_QUORUM,
             STANDBY,
             SWITCH,
+            RESTART_ALL,
         ];
         assert!(run.iter().all(|section| section.scripts().is_ok()));
         // Its commands need a registry.

@@ -12,6 +12,7 @@ use serde_json::json;
 use crate::changes::replacements;
 use crate::clients::LoadPod;
 use crate::cluster::{KubeCluster, fencing_token, ids};
+use crate::examples;
 use crate::helm_changes::undisturbed;
 use crate::helm_release::{HelmRelease, REPOSITORY, TAG, chart, values};
 use crate::kube::Kube;
@@ -121,6 +122,13 @@ async fn upgrade(suite: &Suite, release: &HelmRelease) -> Result<()> {
         suite.stage(&title, changed).await?;
     }
     suite.report(&clients.finish().await?.to_string());
+    let restarted = async {
+        examples::follow(&suite.kube, examples::RESTART_ALL).await?;
+        let now = ids(&cluster.settled().await?);
+        ensure!(now == members, "{members:?} became {now:?}");
+        Ok(())
+    };
+    suite.stage("the guide's restart of all members keeps them", restarted).await?;
     cluster.delete().await
 }
 
