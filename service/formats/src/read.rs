@@ -77,7 +77,7 @@ fn parse_piped(text: &str, options: ReadOptions<'_>, budget: Budget) -> Result<I
     if let Some((at, _)) = first.filter(|(_, line)| is_assignment(line) || archive::is_item(line)) {
         return Err(InputError::at(
             at,
-            "this line has another meaning in another format; name its format with --format",
+            "this line has another meaning in another format; name that with --format, such as env or ndjson",
         ));
     }
     parse(text, InputFormat::json_or_yaml(text), options, budget).map_err(|error| {
