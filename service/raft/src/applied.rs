@@ -36,6 +36,13 @@ pub struct ClusterLineage {
 }
 
 impl ClusterLineage {
+    /// Returns whether the cluster is retired, and may have a successor of which it has no record. Below the floor, a cluster recorded
+    /// neither successors nor standbys, and a retired one records no standby later. So one with a standby was retired at the floor or above.
+    #[must_use]
+    pub fn may_have_unrecorded_successor(&self) -> bool {
+        self.is_retired && self.succession.successor.is_none() && self.succession.standbys.is_empty()
+    }
+
     pub(crate) fn of(machine: &Machine) -> Self {
         Self {
             cluster_id: machine.meta().cluster_id.clone(),

@@ -31,7 +31,7 @@ use crate::health::Health;
 use crate::health::consistency::ConsistencyCheck;
 use crate::health::fast_failover::SuspendedLease;
 use crate::health::leader_contact::LeaderContact;
-use crate::membership::level::{LevelUnsupported, Levels};
+use crate::membership::level::{LevelUnsupported, Levels, level_of};
 use crate::replication::commit_notice::UrgentCommits;
 use crate::replication::log_store::LogStore;
 use crate::replication::proposer::{ProposalPriority, Proposer};
@@ -470,7 +470,7 @@ impl Handle {
         }
         self.check_may_propose(&command)?;
         self.check_space_for(&command)?;
-        let level = self.level_of_entry(&command);
+        let level = level_of(&command);
         self.require_level(&command).await?;
         let priority = priority_of(&command);
         let permit = self.inner.in_flight.try_acquire().or_else(|full| match priority {

@@ -8,10 +8,9 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use holdfast_core::domain::{Applied, Command, Level, OperatingCommand};
+use holdfast_core::domain::{Applied, Command};
 use holdfast_runtime::seeded_bugs::{SeededBug, active};
 
-use crate::membership::level::level_of;
 use crate::{Handle, ProposeError, ReadError};
 
 /// The pause between two attempts to learn the outcome of a retirement.
@@ -32,23 +31,6 @@ impl Handle {
             return Err(ReadError::Retired);
         }
         if self.may_be_replaced() { Err(ReadError::NotLeading) } else { Ok(()) }
-    }
-
-    /// Returns whether the cluster was retired below the floor, where it could not record a successor. So one may run.
-    pub fn may_have_unrecorded_successor(&self) -> bool {
-        self.is_below_floor() && self.is_retired()
-    }
-
-    /// Returns the level that the entry of a command states.
-    pub(crate) fn level_of_entry(&self, command: &Command) -> Level {
-        let settles_succession =
-            matches!(command, Command::Operate(OperatingCommand::Resume) | Command::Succession(_));
-        // At the floor, such a cluster would look as if it had no successor, and hand over to a second one.
-        if self.may_have_unrecorded_successor() && !settles_succession {
-            self.cluster_level()
-        } else {
-            level_of(command)
-        }
     }
 
     /// Checks that a command is possible in a cluster that is retired, or that may be about to learn of its successor.

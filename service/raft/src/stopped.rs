@@ -6,7 +6,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use holdfast_core::domain::{
-    Change, Command, Proposal, SessionSpec, Succession, SuccessionCommand, Successor,
+    Change, Command, OperatingCommand, Proposal, SessionSpec, Succession, SuccessionCommand, Successor,
 };
 use holdfast_core::{Member, Revision};
 use holdfast_storage::data_dir::DataDir;
@@ -110,6 +110,23 @@ impl StoppedNode {
             }
         }
         Ok(successor)
+    }
+
+    /// Returns whether its cluster is retired, also if only its log has that.
+    pub fn is_retired(&self) -> io::Result<bool> {
+        let mut is_retired = load_machine(&self.state)?.operating_state().is_retired;
+        self.visit_unapplied(|entry| {
+            let Payload::Normal(proposal) = entry.payload else { return Ok(()) };
+            let command = Proposal::decode(&proposal.0).map_err(io::Error::other)?.command;
+            let serves_again = matches!(
+                command,
+                Command::Operate(OperatingCommand::Resume)
+                    | Command::Succession(SuccessionCommand::TakeOver(_))
+            );
+            is_retired = command.retires() || (is_retired && !serves_again);
+            Ok(())
+        })?;
+        Ok(is_retired)
     }
 
     /// Returns the API addresses of the standbys that have followed its cluster.

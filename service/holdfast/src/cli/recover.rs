@@ -42,7 +42,7 @@ pub(super) struct RecoverArgs {
     /// Only move the old data aside, so that the node can join the new cluster
     #[arg(long, requires = "cluster_id", group = "mode")]
     set_aside: bool,
-    /// Recover although a majority of the old voters still responds, or the cluster has a successor.
+    /// Recover although a majority of the old voters still responds, or the cluster is retired.
     /// Two clusters can then grant the same locks
     #[arg(long, env = "HOLDFAST_RECOVER_FORCE", requires = "cluster_id")]
     force: bool,
@@ -150,6 +150,14 @@ pub(super) fn check_no_successor(survivor: &Survivor, cluster_id: &str, flag: &s
     match survivor.successor().unwrap_or_default() {
         Some(successor) => Err(has_successor(cluster_id, &format!("cluster {successor}"), flag)),
         None if survivor.was_promoted => Err(has_successor(cluster_id, "a copy of this standby", flag)),
+        // A cluster that was retired below level 6 could not record its successor.
+        None if survivor.is_retired().unwrap_or_default() => Err(Fatal::new(
+            ExitReason::Conflict,
+            format!(
+                "cluster {cluster_id} is retired, so a successor may run; nothing was changed\n  \
+                 next:  only if no cluster has replaced it, or that one is lost or stopped, use {flag}"
+            ),
+        )),
         None => Ok(()),
     }
 }

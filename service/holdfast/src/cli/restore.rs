@@ -45,7 +45,7 @@ pub(super) struct RestoreArgs {
     /// Do not ask on a terminal if there is no --quiet-period
     #[arg(long, short)]
     yes: bool,
-    /// Replace the data although its cluster has a successor
+    /// Replace the data although its cluster is retired
     #[arg(long, value_name = "CHECK", requires = "force", value_parser = ["successor"])]
     ignore: Option<String>,
     /// Namespace for the keys of an etcd snapshot; start the nodes with the same

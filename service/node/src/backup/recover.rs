@@ -66,6 +66,11 @@ impl Survivor {
         Ok(self.node.successor()?.map(|successor| successor.cluster_id))
     }
 
+    /// Returns whether its cluster is retired. Blocks.
+    pub fn is_retired(&self) -> io::Result<bool> {
+        self.node.is_retired()
+    }
+
     /// Returns what a cluster that replaces its data must know. Blocks.
     pub(super) fn legacy(&self) -> io::Result<Legacy> {
         self.node.legacy()

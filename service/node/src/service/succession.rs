@@ -233,6 +233,18 @@ pub(super) struct Succeed {
     is_dry_run: bool,
 }
 
+impl Service {
+    /// Refuses to let a second cluster succeed this node's. The standby checks this too, because a leader of the previous release does not.
+    pub(super) fn check_no_unrecorded_successor(&self) -> Result<()> {
+        if !self.lineage().may_have_unrecorded_successor() {
+            return Ok(());
+        }
+        let detail = "the primary was retired before it had recorded any standby, so a successor may run; only if none does, \
+                      run `holdfast cluster resume` there, and repeat this; nothing was changed";
+        Err(ServiceError::Cluster(ClusterRefusal::MembershipChanged(None), detail.to_owned()))
+    }
+}
+
 impl Succeed {
     /// Once an administrator has retired a cluster, whoever may copy it may also name that copy as its successor.
     const fn need(&self) -> Need {
@@ -271,12 +283,8 @@ impl Operation for Succeed {
         leader.check_privilege(&self.identity, requester, self.need())?;
         leader.check_cluster_id(&self.cluster_id)?;
         // A successor that does not wait runs already, and recording it can only help.
-        let begins_cluster =
-            matches!(&self.command, SuccessionCommand::HandOver(it) if it.successor.is_waiting);
-        if begins_cluster && leader.raft.may_have_unrecorded_successor() {
-            let detail = "the primary was retired before its upgrade, when it could not record a successor, so one may run; \
-                          only if none does, run `holdfast cluster resume` there, and repeat this; nothing was changed";
-            return Err(ServiceError::Cluster(ClusterRefusal::MembershipChanged(None), detail.to_owned()));
+        if matches!(&self.command, SuccessionCommand::HandOver(it) if it.successor.is_waiting) {
+            leader.check_no_unrecorded_successor()?;
         }
         if let (SuccessionCommand::HandOver(handover), true) = (&self.command, self.is_dry_run) {
             self.rehearse(leader, &handover.successor).await?;

@@ -177,6 +177,7 @@ impl Service {
             // The handover of an earlier request has arrived meanwhile.
             return Ok(());
         }
+        self.check_no_unrecorded_successor()?;
         let mut successor = SuccessorView::new(new_cluster_id(), self.api_node_id());
         successor.api = Some(self.config.api_advertised.clone());
         successor.waiting = true;

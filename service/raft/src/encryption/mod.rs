@@ -28,6 +28,7 @@ pub(crate) use self::report::KIND_KEYS;
 use self::report::KeyPoll;
 pub use self::report::KeyReport;
 pub use self::status::{EncryptionStatus, MemberEncryption, MemberKeyState};
+use crate::membership::level::level_of;
 use crate::{Handle, MembershipError, ProposeError};
 
 /// The interval at which a node compares its keys with the cluster's.
@@ -148,7 +149,7 @@ impl Handle {
             return Ok(());
         }
         let command = Command::SetEncryptionKey { fingerprint: key };
-        self.write_excluding(guard, leader, self.level_of_entry(&command), command).await?;
+        self.write_excluding(guard, leader, level_of(&command), command).await?;
         tracing::info!(%key, "changed the cluster's encryption key");
         self.inner.encryption.changes.send_replace(Some(KeyChange { previous, key }));
         Ok(())

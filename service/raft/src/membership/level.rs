@@ -246,9 +246,6 @@ impl Handle {
         if level <= self.cluster_level() {
             return Ok(());
         }
-        if self.may_have_unrecorded_successor() {
-            return Err(ProposeError::Retired);
-        }
         // The first entry of the store sets its level. Until then, no other entry changes anything.
         let leader = self.status().leading.filter(|_| self.is_founded()).ok_or(ProposeError::NotLeading)?;
         // Checked without the lock first, so that rejected requests do not queue up and block new members.

@@ -2,7 +2,7 @@
 //!
 //! 1. A new cluster starts at the level of its build, unless `level_max` is lower.
 //! 2. Every entry states at least [`FLOOR`], so the first one raises an older store to it. The handshake admits only peers
-//!    that support it. Only a retired store stays below, until it is resumed or has recorded its successor.
+//!    that support it.
 //! 3. Only an administrator goes further.
 
 use std::time::Duration;
@@ -30,13 +30,10 @@ impl Handle {
         self.found_with_key(founding).await
     }
 
-    /// Raises an older store to the floor when this node leads, even if no client writes. A retired one waits for the entry that resumes it.
+    /// Raises an older store to the floor when this node leads, even if no client writes. Ends once the store is there.
     pub async fn rise_to_floor(self) {
         let mut status = self.watch_status();
-        while status.wait_for(|status| status.leading.is_some()).await.is_ok()
-            && self.is_below_floor()
-            && !self.is_retired()
-        {
+        while status.wait_for(|status| status.leading.is_some()).await.is_ok() && self.is_below_floor() {
             if let Err(error) = Box::pin(self.propose(Command::Tick, None)).await {
                 tracing::debug!(%error, "failed to raise the cluster level; retrying");
                 tokio::time::sleep(RAISE_PAUSE).await;

@@ -55,6 +55,15 @@ async fn level_of(node: &Node, http: &reqwest::Client) -> Option<f64> {
     Metrics::scrape(http, &node.ops_url()).await.ok()?.value(LEVEL_METRIC, &[])
 }
 
+async fn wait_for_floor(node: &Node) -> Result<()> {
+    let http = http_builder().build()?;
+    poll("the floor", TIMEOUT, async || match level_of(node, &http).await {
+        Some(level) if level == f64::from(FLOOR.0) => Polled::Ready(()),
+        other => Polled::NotYet(format!("{other:?}")),
+    })
+    .await
+}
+
 /// Waits until a voter knows a leader. Returns the last time at which none did.
 async fn wait_elected(voters: &[Node], began: Instant) -> Result<Instant> {
     let http = http_builder().build()?;
@@ -150,16 +159,11 @@ async fn return_after_switch(release: Fixture) -> Result<()> {
 #[ignore = "slow: make test-all"]
 async fn a_primary_of_level_5_rises_only_after_its_wait_for_a_successor() -> Result<()> {
     let store = AT_LEVEL_5[0].unpack_at_recorded_addresses().await?;
-    let http = http_builder().build()?;
     let began = Instant::now();
     let primary = start_voters(&store)?;
     let leaderless_at = wait_elected(&primary, began).await?;
     // At level 6, it would know of no standby, and serve at once.
-    poll("the floor", TIMEOUT, async || match level_of(&primary[0], &http).await {
-        Some(level) if level == f64::from(FLOOR.0) => Polled::Ready(()),
-        other => Polled::NotYet(format!("{other:?}")),
-    })
-    .await?;
+    wait_for_floor(&primary[0]).await?;
     let waited = leaderless_at.elapsed();
     ensure!(NOTICE_WINDOW <= waited, "it has risen {waited:?} after its election");
     Ok(())
@@ -176,16 +180,29 @@ async fn a_primary_that_was_retired_at_level_5_hands_over_only_after_it_is_resum
     let standby = start_standby(case, &store, &primary).await?;
     let shell = Shell::at(&[primary.api_url()])?;
     let id = shell.json(&["cluster", "status"])?["cluster_id"].as_str().context("it has an id")?.to_owned();
-    // Neither of these may make it forget that a successor can run.
-    shell.text(&["cluster", "retire", "--cluster-id", &id])?;
-    ensure!(!shell.run(&["cluster", "raise-level", "--timeout=1s"])?.status.success());
+    // Its rise to level 6 must not make it forget that a successor can run.
+    wait_for_floor(&primary).await?;
 
     let switch = ["standby", "switchover", &standby.api_url()];
     let error = shell.refusal(EXIT_CONFLICT, &switch)?;
-    ensure!(error.contains("retired before its upgrade"), "{error}");
+    ensure!(error.contains("a successor may run"), "{error}");
     shell.text(&["cluster", "resume", "--yes", "--cluster-id", &id])?;
     shell.text(&switch)?;
     check_has_everything(case, &standby, &[]).await
+}
+
+#[tokio::test]
+async fn a_primary_that_was_retired_at_level_5_is_recovered_only_by_force() -> Result<()> {
+    let store = Fixture("4d293e7d-cases/retired").unpack_at_recorded_addresses().await?;
+    let primary = store.node("n0")?;
+    let shell = Shell::at(&[primary.api_url()])?;
+    let dir = primary.data_dir().display().to_string();
+    let preview = shell.refusal(EXIT_CONFLICT, &["recover", "--data-dir", &dir])?;
+    let id = preview.split("--cluster-id ").nth(1).and_then(|rest| rest.split_whitespace().next());
+    let recover = ["recover", "--data-dir", &dir, "--cluster-id", id.context("it names the id")?];
+    let error = shell.refusal(EXIT_CONFLICT, &recover)?;
+    ensure!(error.contains("a successor may run"), "{error}");
+    shell.text(&[&recover[..], &["--force"]].concat()).map(drop)
 }
 
 #[tokio::test]
