@@ -91,7 +91,12 @@ async fn an_early_error_reaches_a_client_that_sends_everything_first(fixture: &R
         (api, raw_request("PUT", "/nowhere"), 404, "route-not-found"),
         (api, raw_request("PATCH", key), 405, "method-not-allowed"),
         (api, raw_request("PUT", key), 413, "too-large"),
-        (api, raw_request("PUT", key).header("Holdfast-Forwarded-To", "00000000000000ab"), 503, "no-leader"),
+        (
+            api,
+            raw_request("PUT", key).header("Holdfast-Forwarded-To", "00000000000000ab"),
+            400,
+            "invalid-header",
+        ),
     ] {
         let reply = send_all_then_read(api, &request.body(vec![b'x'; UNBUFFERED_BYTES])).await;
         reply.unwrap_or_else(|error| panic!("{code}: {error}")).rejected(status, code);
