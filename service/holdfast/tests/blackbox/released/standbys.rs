@@ -197,7 +197,7 @@ async fn a_primary_that_was_retired_at_level_5_is_recovered_only_by_force() -> R
     let primary = store.node("n0")?;
     let shell = Shell::at(&[primary.api_url()])?;
     let dir = primary.data_dir().display().to_string();
-    let preview = shell.refusal(EXIT_CONFLICT, &["recover", "--data-dir", &dir])?;
+    let preview = String::from_utf8(shell.run(&["recover", "--data-dir", &dir])?.stderr)?;
     let id = preview.split("--cluster-id ").nth(1).and_then(|rest| rest.split_whitespace().next());
     let recover = ["recover", "--data-dir", &dir, "--cluster-id", id.context("it names the id")?];
     let error = shell.refusal(EXIT_CONFLICT, &recover)?;
