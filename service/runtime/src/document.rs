@@ -39,7 +39,12 @@ impl Syntax {
 
 /// Returns the text of a value, which is what its syntax and its schema are checked on.
 pub fn text_of(value: &[u8]) -> Result<Cow<'_, str>, String> {
-    holdfast_text::decode_exactly(value).ok_or_else(|| "not UTF-8 text; save it as UTF-8".to_owned())
+    let text = holdfast_text::decode_exactly(value).ok_or("not UTF-8 text; save it as UTF-8")?;
+    // Joining files leaves such a mark. Some parsers skip it, and others make it part of a name.
+    match text.lines().position(|line| line.starts_with('\u{feff}')) {
+        Some(at) => Err(format!("text with a stray byte order mark at line {}; remove that", at + 1)),
+        None => Ok(text),
+    }
 }
 
 /// Checks that a value has the syntax of its media type. The error does not quote the value.
@@ -47,6 +52,9 @@ pub fn check_syntax(media_type: &str, value: &[u8]) -> Result<(), String> {
     let Some(syntax) = Syntax::of(media_type) else { return Ok(()) };
     let text = &*text_of(value)?;
     match syntax {
+        Syntax::Json if std::str::from_utf8(value).is_err() => {
+            Err("invalid JSON: save it as UTF-8".to_owned())
+        }
         Syntax::Json => serde_json::from_str::<&serde_json::value::RawValue>(text)
             .map(drop)
             .map_err(|error| format!("invalid JSON: {error}")),

@@ -170,7 +170,6 @@ async fn a_primary_of_level_5_rises_only_after_its_wait_for_a_successor() -> Res
 }
 
 #[tokio::test]
-#[ignore = "slow: make test-all"]
 async fn a_primary_that_was_retired_at_level_5_hands_over_only_after_it_is_resumed() -> Result<()> {
     let case = Fixture("4d293e7d-cases/retired");
     let store = case.unpack_at_recorded_addresses().await?;

@@ -32,7 +32,7 @@ pub(super) fn parse(value: &[u8], media_type: &str) -> Result<Option<Vec<Value>>
         Some(Syntax::Json) => None,
         None => {
             let is_unquoted = parameter(media_type, "scalar").and_then(Syntax::of).is_some();
-            std::str::from_utf8(value).ok().filter(|_| is_unquoted).map(|text| vec![unquoted(text)])
+            text_of(value).ok().filter(|_| is_unquoted).map(|text| vec![unquoted(&text)])
         }
     })
 }

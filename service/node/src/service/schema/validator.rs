@@ -73,8 +73,7 @@ impl Validator {
         let mut is_text = !is_json(content_type);
         let mut read = serde_json::from_slice::<Value>(without_bom(value));
         if let Some(root) = parsing {
-            let declared =
-                documents::parse(without_bom(value), content_type).map_err(|why| violation("", why))?;
+            let declared = documents::parse(value, content_type).map_err(|why| violation("", why))?;
             if let Some(mut documents) = declared {
                 is_text = false;
                 read = Ok(documents.pop().unwrap_or_default());
@@ -211,11 +210,14 @@ mod tests {
         for (text, content_type) in [
             ("\n\u{feff}a=1\n", "application/toml"),
             ("\ra=1\r", "application/toml"),
+            ("\u{feff}\u{feff}a=1\n", "application/toml"),
+            ("# c\n\u{feff}a: 1\n", "application/yaml"),
             ("x: 1\n\u{feff}a: 1\n", "application/yaml"),
         ] {
             assert_ne!(check(&schema, text.as_bytes(), content_type), "ok", "{text:?}");
         }
         assert_eq!(check(&schema, b"\xef\xbb\xbfa=1\r\n", "application/toml"), "ok");
+        assert!(holdfast_runtime::document::check_syntax(JSON, b"\xff\xfe1\0").is_err());
     }
 
     #[test]
