@@ -21,14 +21,14 @@ import (
 
 // Config configures a [Client]. Only Endpoints is required.
 type Config struct {
-	// Endpoints are nodes or load balancers, each a URL or host:port. The latter means https if any TLS
-	// field is set. Behind a reverse proxy, a URL can have a path. An https endpoint that does not respond
-	// directly is also tried through HTTPS_PROXY, unless NO_PROXY lists it.
+	// Endpoints are nodes or load balancers, each a URL or host:port. The latter means https if a token or
+	// any TLS field is set. Behind a reverse proxy, a URL can have a path. An https endpoint that does not
+	// respond directly is also tried through HTTPS_PROXY, unless NO_PROXY lists it.
 	Endpoints []string
 	// Namespace scopes locks, elections and keys. The default is "default".
 	Namespace string
 
-	// Token is a bearer token. It is sent to every endpoint, in cleartext to those without TLS.
+	// Token is a bearer token. It is sent to every endpoint.
 	Token string
 	// TokenFile overrides Token, and is read again for every request.
 	TokenFile string
@@ -45,7 +45,7 @@ type Config struct {
 	// Timeout limits a call with all its retries, excluding any wait for a lock. The default is 30 s.
 	Timeout time.Duration
 	// Logger, if set, receives warnings, and failed attempts at the level Info. The warnings about a wait that
-	// looks nested, or that meets an outage, go to [slog.Default] otherwise.
+	// looks nested or meets an outage, and about a live config that is refused, go to [slog.Default] otherwise.
 	Logger *slog.Logger
 
 	pod podVolume
@@ -73,9 +73,10 @@ func New(config Config) (*Client, error) {
 		grants:         grants{clusters: map[grantKey][]string{}},
 	}
 	t.renewer = &renewer{transport: t, sessions: map[*Session]*renewal{}}
+	hasToken := config.Token+config.TokenFile+config.pod.tokenFile != ""
 	var urls []string
 	for _, text := range config.Endpoints {
-		endpoint, err := parseEndpoint(text, config.CAFile+config.CertFile+config.ServerName != "")
+		endpoint, err := parseEndpoint(text, hasToken || config.CAFile+config.CertFile+config.ServerName != "")
 		if err != nil {
 			return nil, err
 		}
@@ -142,7 +143,7 @@ func (t *transport) log(level slog.Level, message string, args ...any) {
 
 func (t *transport) warn(message string, args ...any) { t.log(slog.LevelWarn, message, args...) }
 
-// warnAlways is for a wait, in which a program that has no logger would otherwise hang in silence.
+// warnAlways is for a state in which a program that has no logger would otherwise be stuck in silence.
 func (t *transport) warnAlways(message string, args ...any) {
 	cmp.Or(t.logger, slog.Default()).Warn("holdfast: "+message, args...)
 }

@@ -3,6 +3,8 @@ package holdfast
 import (
 	"context"
 	"crypto/tls"
+	"errors"
+	"fmt"
 	"net"
 	"net/http"
 	"net/url"
@@ -54,6 +56,9 @@ func newPool(dial dialFunc, newTLSConfig func() *tls.Config, timeout time.Durati
 		secure := tls.Client(plain, config)
 		if err := secure.HandshakeContext(ctx); err != nil {
 			plain.Close()
+			if errors.As(err, new(tls.RecordHeaderError)) {
+				err = fmt.Errorf("the server does not speak TLS; for plain HTTP, start the endpoint with http:// (%w)", err)
+			}
 			return nil, err
 		}
 		return secure, nil

@@ -135,3 +135,9 @@ func isTransient(err error) bool {
 	}
 	return e.isIndefinite || errors.Is(err, ErrUnreachable)
 }
+
+// isRefusal reports whether a node has rejected a call.
+func isRefusal(err error) bool {
+	var e *Error
+	return errors.As(err, &e) && e.Code != ""
+}

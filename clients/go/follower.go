@@ -53,6 +53,7 @@ type follower struct {
 	newest    chan *Snapshot
 	failures  chan error
 	probation atomic.Pointer[probation] // exists while the assigned release is provisional
+	err       atomic.Pointer[error]     // exists until following works again
 
 	mutex   sync.Mutex
 	report  report
@@ -75,12 +76,23 @@ func (c *Client) follow(ctx context.Context, first report, options LiveOptions) 
 	}
 	go func() {
 		for err := receive(ctx, first.Prefixes); ctx.Err() == nil; err = receive(ctx, first.Prefixes) {
-			f.warn("cannot follow the config", "error", err)
-			replace(f.failures, err)
+			f.cannotFollow(err)
 			sleep(ctx, time.Second)
 		}
 	}()
 	return f
+}
+
+// cannotFollow records why changes do not arrive, and logs each new reason once.
+func (f *follower) cannotFollow(err error) {
+	warn := f.warn
+	if isRefusal(err) {
+		warn = f.warnAlways
+	}
+	if last := f.err.Swap(&err); last == nil || (*last).Error() != err.Error() {
+		warn("cannot follow the config", "error", err)
+	}
+	replace(f.failures, err)
 }
 
 // replace puts a value into a channel that has room for one and no other sender.
@@ -184,6 +196,7 @@ func (f *follower) leave() {
 }
 
 func (f *follower) deliver(received layers) {
+	f.err.Store(nil)
 	f.update(false, func(r *report) {
 		if r.Released && r.Received != 0 && r.Applied == received.Revision {
 			r.Applied = 0 // the program may be stuck in the release that came in between
@@ -206,6 +219,9 @@ func (f *follower) followReleases(ctx context.Context, prefixes []string) error 
 	for wait := time.Duration(0); ctx.Err() == nil; wait = f.period() {
 		r, current := f.latest(ctx)
 		assigned, err := f.send(current, f.check(ctx, r), wait)
+		if err == nil && assigned.Revision != 0 {
+			f.err.Store(nil)
+		}
 		if err == nil && !assigned.Provisional {
 			f.probation.Store(nil)
 		} else if err == nil && (f.probation.Load() == nil || assigned.Release != nil) {

@@ -32,7 +32,8 @@ type LiveOptions struct {
 	// HealthFailures is the number of failed checks, after the first that passed, after which this consumer has failed.
 	// The default is 5.
 	HealthFailures int
-	// CacheFile keeps the last good config, which is used if the cluster does not respond within 2 s.
+	// CacheFile keeps the last good config, which is used if the cluster does not respond within 2 s, or refuses
+	// with another error than [ErrForbidden].
 	CacheFile string
 	// Name is shown in `config release status`. The default has the host and the program.
 	Name string
@@ -103,6 +104,15 @@ func (c *Client) Live(ctx context.Context, prefixes []string, options LiveOption
 // Current returns the config in effect, without a request. Read values that belong together from one snapshot.
 func (l *LiveConfig) Current() *Snapshot { return l.current.Load() }
 
+// FollowError returns why changes do not arrive at present, such as a token that has expired, or else nil. The config
+// stays, and the client keeps trying.
+func (l *LiveConfig) FollowError() error {
+	if err := l.follower.err.Load(); err != nil {
+		return *err
+	}
+	return nil
+}
+
 // Close stops following. The last config can still be read. Without it, or [Client.Close], the cluster notices the
 // end of the program after 20 s.
 func (l *LiveConfig) Close() { l.close() }
@@ -140,7 +150,7 @@ func (l *LiveConfig) applyFirst(ctx context.Context) error {
 				return rejection
 			}
 		case err := <-l.follower.failures:
-			if cached == nil || !isTransient(err) {
+			if cached == nil || !errors.As(err, new(*Error)) || errors.Is(err, ErrForbidden) {
 				return cmp.Or(rejection, err)
 			}
 		case <-ctx.Done():

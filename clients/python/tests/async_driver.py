@@ -135,7 +135,8 @@ async def execute(command):
         case "live":
             driver.live = await driver.start_live(command)
         case "config":
-            return {"config": tree(driver.live.current)}
+            error = driver.live.follow_error
+            return {"config": tree(driver.live.current), "follow_error": error and str(error)}
         case "end_live":
             await driver.live.close()
         case _:

@@ -139,7 +139,8 @@ def execute(command):
         case "live":
             driver.live = driver.start_live(command)
         case "config":
-            return {"config": tree(driver.live.current)}
+            error = driver.live.follow_error
+            return {"config": tree(driver.live.current), "follow_error": error and str(error)}
         case "end_live":
             driver.live.close()
         case _:

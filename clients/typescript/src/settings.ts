@@ -108,7 +108,8 @@ function resolveEndpoints(options: ClientOptions, usesPod: boolean): EndpointSet
   if (options.token !== undefined && options.tokenFile !== undefined) {
     throw new TypeError("set either token or tokenFile");
   }
-  const scheme = (caFile ?? certFile ?? serverName) === undefined ? "http" : "https";
+  const token = options.token ?? options.tokenFile ?? (usesPod ? podFile("token") : undefined);
+  const scheme = (token ?? caFile ?? certFile ?? serverName) === undefined ? "http" : "https";
   const urls = options.endpoints.map((text) => parseEndpoint(text, scheme));
   const tls = urls.some((url) => url.protocol === "https:") ? tlsContext({ caFile, certFile, keyFile }) : undefined;
   const direct = urls.map((url) => ({

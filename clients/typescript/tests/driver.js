@@ -192,7 +192,7 @@ const commands = {
       health: command.health_file ? () => existsSync(command.health_file) : undefined,
     });
   },
-  config: () => ({ config: treeOf(live.current) }),
+  config: () => ({ config: treeOf(live.current), follow_error: live.followError?.message }),
   end_live: () => live.close(),
 };
 

@@ -318,11 +318,12 @@ async fn status(cluster: &ClusterClient, output: Format) -> Result<(), Fatal> {
     output::result(
         output,
         &StatusOutput { view, levels, access, operating, standby, predecessors, successor, problems },
-        show_status,
+        |status| show_status(cluster, status),
     )
 }
 
 fn show_status(
+    cluster: &ClusterClient,
     StatusOutput { view, levels, access, operating, standby, predecessors, successor, problems }: &StatusOutput,
 ) -> Result<(), Fatal> {
     let leader = match view.leader {
@@ -389,7 +390,7 @@ fn show_status(
             view.name
         ))?;
     }
-    ClusterClient::show_moved(view)?;
+    cluster.show_moved(view)?;
     if view.joint.is_some() {
         output::line("\nA membership change is in progress (joint consensus); the leader will complete it.")?;
     }

@@ -280,7 +280,7 @@ pub(crate) fn cause(problem: &Problem) -> Option<&str> {
 
 fn advice_on_tls(fault: TlsFault) -> &'static str {
     if fault == TlsFault::NotTls {
-        "use http:// in --endpoint or HOLDFAST_ENDPOINT if the node is in mode open, or check that the port is its API port"
+        "with a token or a TLS setting, host:port means https://; use http:// if the node is in mode open, or check that the port is its API port"
     } else if fault == TlsFault::UnknownCa {
         "pass the cluster's CA certificate with --ca-file or HOLDFAST_CA_FILE"
     } else if fault == TlsFault::WrongName {

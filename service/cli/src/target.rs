@@ -19,7 +19,7 @@ use crate::warnings::ClientWarnings;
 const CALL_DEADLINE: Duration = Duration::from_secs(15);
 /// Below this timeout, the client's default attempt timeout leaves no time for a second attempt.
 const SHORT_TIMEOUT: Duration = Duration::from_secs(10);
-/// The address of a local node. The scheme depends on whether there is a CA.
+/// The address of a local node. The scheme depends on whether there is a token or a TLS setting.
 const ENDPOINT_DEFAULT: &str = "127.0.0.1:7700";
 
 /// The flags that all client commands share, accepted before and after the command's name.
@@ -27,7 +27,7 @@ const ENDPOINT_DEFAULT: &str = "127.0.0.1:7700";
 #[command(next_help_heading = "Global options")]
 pub struct GlobalArgs {
     /// API URLs of one or more cluster nodes, tried in order. Behind a proxy, a URL can have a
-    /// path [default: that of the pod's Holdfast volume, or 127.0.0.1:7700]
+    /// path. With a token or a TLS setting, host:port means https:// [default: that of the pod's Holdfast volume, or 127.0.0.1:7700]
     #[arg(long, env = "HOLDFAST_ENDPOINT", value_name = "URL[,URL]", value_delimiter = ',', global = true)]
     endpoint: Vec<String>,
     /// Namespace of the locks, elections and keys [default: that of the pod's Holdfast volume, or
@@ -56,8 +56,7 @@ pub struct GlobalArgs {
     // There is no flag for the token, because every local user can see a process's arguments.
     #[arg(long, env = "HOLDFAST_TOKEN_FILE", value_name = "PATH", global = true)]
     token_file: Option<PathBuf>,
-    /// PEM file with the CAs that verify the nodes, instead of the system's. With it, an
-    /// endpoint without a scheme is https
+    /// PEM file with the CAs that verify the nodes, instead of the system's
     // Not a `PathBuf`, for which an empty variable is an error.
     #[arg(long, env = "HOLDFAST_CA_FILE", value_name = "PATH", global = true)]
     ca_file: Option<OsString>,
@@ -122,10 +121,12 @@ impl Endpoints {
         Ok(Self { client, base, count, listed, builder, retries })
     }
 
-    /// Returns a single node with the same credentials and timeout, and without retry warnings.
+    /// Returns a single node with the same credentials and timeout, and without retry warnings. An address without a scheme is
+    /// read like an endpoint, so it gets no token over plain HTTP. Pass one of the membership through [`Self::node_url`].
     pub(crate) fn at_node(&self, address: &str) -> Result<Self, Fatal> {
         let retries = Retries { timeout: self.retries.timeout, warnings: None };
-        let builder = self.builder.clone().endpoints([self.node_url(address)]);
+        let url = if self.uses_tls() { self.node_url(address) } else { address.to_owned() };
+        let builder = self.builder.clone().endpoints([url]);
         Ok(Self { listed: address.to_owned(), ..Self::new(builder, retries)? })
     }
 
@@ -148,7 +149,7 @@ impl Endpoints {
     }
 
     /// Gives the scheme of the endpoints to an address that has none, such as one in the membership.
-    fn node_url(&self, address: &str) -> String {
+    pub(crate) fn node_url(&self, address: &str) -> String {
         match (address.contains("://"), self.uses_tls()) {
             (true, _) => address.to_owned(),
             (false, true) => format!("https://{address}"),

@@ -65,6 +65,7 @@ struct RustDriver {
 
 #[tokio::main(worker_threads = 2)]
 async fn main() -> Result<()> {
+    tracing_subscriber::fmt().with_writer(std::io::stderr).with_ansi(false).init();
     let client = Client::from_environment()?;
     let mut driver =
         RustDriver { client, locks: BTreeMap::new(), sessions: BTreeMap::new(), watch: None, live: None };
@@ -176,7 +177,10 @@ impl RustDriver {
                 self.live = Some(live::start(&self.client, command).await?);
                 json!({})
             }
-            "config" => json!({ "config": *self.live.as_ref().context("no live config")?.get() }),
+            "config" => {
+                let live = self.live.as_ref().context("no live config")?;
+                json!({ "config": *live.get(), "follow_error": live.follow_error() })
+            }
             "end_live" => {
                 self.live.take().context("no live config")?.close().await;
                 json!({})

@@ -36,6 +36,14 @@ func (d *driver) startLive(ctx context.Context, c command) error {
 	return err
 }
 
+func (d *driver) liveStatus() object {
+	status := object{"config": tree(d.live.Current())}
+	if err := d.live.FollowError(); err != nil {
+		status["follow_error"] = err.Error()
+	}
+	return status
+}
+
 // tree nests the items of a config, whose names are paths.
 func tree(config *holdfast.Snapshot) object {
 	root := object{}

@@ -215,7 +215,7 @@ func (d *driver) execute(ctx context.Context, c command) (object, error) {
 	case "live":
 		return object{}, d.startLive(ctx, c)
 	case "config":
-		return object{"config": tree(d.live.Current())}, nil
+		return d.liveStatus(), nil
 	case "end_live":
 		d.live.Close()
 		return object{}, nil

@@ -25,6 +25,8 @@ from ._wire import BODY_BYTES_MAX, Call, Reply, millis, to_bytes
 _TARGET_BYTES_MAX = 64 << 10
 _TOO_LARGE = (413, 414, 431)
 """These reject the request itself, so a retry is useless even if a proxy has sent them."""
+_NOT_TLS = ("WRONG_VERSION_NUMBER", "PACKET_LENGTH_TOO_LONG", "RECORD_LAYER_FAILURE")
+"""The reasons that the versions of OpenSSL give for a response in plain HTTP."""
 
 
 @dataclass
@@ -66,9 +68,9 @@ async def attempt(
         is_usable = True
     except OSError as error:
         is_unsent = isinstance(error, ConnectError)
-        message = f"{route}: {str(error) or type(error).__name__}"
-        is_tls_fault = is_unsent and _is_tls_fault(error)
-        return Failure(UnreachableError(message), is_uncertain=not is_unsent, is_tls_fault=is_tls_fault)
+        fault = _tls_fault(error) if is_unsent else None
+        message = f"{route}: {fault or str(error) or type(error).__name__}"
+        return Failure(UnreachableError(message), is_uncertain=not is_unsent, is_tls_fault=fault is not None)
     finally:
         if not is_usable:
             pool.drop(connection)
@@ -121,11 +123,16 @@ async def _read(call: Call, connection: Connection) -> bytes:
     return bytes(body)
 
 
-def _is_tls_fault(error: BaseException | None) -> bool:
+def _tls_fault(error: BaseException | None) -> str | None:
+    """Describes the fault of the settings behind a failed connection, if there is one."""
     while error and not isinstance(error, ssl.SSLError):
         error = error.__cause__ or error.__context__
     # The subclasses other than that for verification report an interrupted handshake.
-    return type(error) in (ssl.SSLError, ssl.SSLCertVerificationError)
+    if type(error) not in (ssl.SSLError, ssl.SSLCertVerificationError):
+        return None
+    if getattr(error, "reason", None) in _NOT_TLS:
+        return "the server does not speak TLS; for plain HTTP, start the endpoint with http://"
+    return str(error)
 
 
 def _is_refusal(error: HoldfastError) -> bool:

@@ -10,7 +10,7 @@ from typing import Any, TypedDict
 
 from . import _clock, _snapshot
 from ._compat import timeout
-from ._errors import ClosedError, ConfigError, HoldfastError, ProblemError, decoding
+from ._errors import ClosedError, ConfigError, HoldfastError, decoding, has_code
 from ._health import Probation
 from ._keys import Keys
 from ._pool import cancel
@@ -45,7 +45,10 @@ class ConfigOptions(TypedDict, total=False):
     health_failures: int
     """The failed health checks, after the first that passed, after which this consumer has failed. The default is 5."""
     cache: str | os.PathLike[str]
-    """A file for the last good config, which is used if the cluster does not respond within 2 s."""
+    """A file for the last good config, which is used if the cluster does not respond within 2 s.
+
+    It is also used if the cluster refuses with another error than `forbidden`.
+    """
     name: str
     """The name in `config release status`. The default has the host and the program."""
     labels: Mapping[str, str]
@@ -70,6 +73,8 @@ class Follower:
         }  # fmt: skip
         self._newest: ConfigSnapshot | None = None
         self._error: HoldfastError | None = None
+        self.follow_error: HoldfastError | None = None
+        """Unlike the other error, this stays until following works again."""
         self._arrived, self._updated = asyncio.Event(), asyncio.Event()
         self._tasks: list[asyncio.Task[None]] = []
         self._is_closed = False
@@ -93,9 +98,10 @@ class Follower:
             async with timeout(_CACHE_DELAY):
                 return [await self.next(), fallback]
         except (TimeoutError, HoldfastError) as error:
-            if isinstance(error, ConfigError) or (isinstance(error, ProblemError) and error.status < 429):
+            if isinstance(error, ConfigError) or has_code(error, "forbidden"):
                 raise
-        log.warning("the cluster does not respond; using the last good config, of revision %d", fallback.revision)
+        why = self.follow_error or "the cluster does not respond"
+        log.warning("%s; using the last good config, of revision %d", why, fallback.revision)
         return [fallback]
 
     async def next(self) -> ConfigSnapshot:
@@ -180,7 +186,15 @@ class Follower:
     def _note(self, error: str, *, is_failure: bool) -> None:
         self._update(failed=self._report["failed"] or is_failure, error=error[:250].encode(errors="replace").decode())
 
+    def _cannot_follow(self, error: HoldfastError) -> None:
+        """Passes each new reason on once."""
+        if str(error) != str(self.follow_error):
+            self._error = error
+            self._arrived.set()
+        self.follow_error = error
+
     def _deliver(self, config: ConfigSnapshot) -> None:
+        self.follow_error = None
         if self._report["once"] and self._report["applied"]:
             self._update(received=self._report["applied"])  # It has started from its last good copy.
             return
@@ -212,8 +226,7 @@ class Follower:
             try:
                 await (self._follow_releases() if self.is_released else self._follow_keys())
             except HoldfastError as error:
-                self._error = error
-                self._arrived.set()
+                self._cannot_follow(error)
             await asyncio.sleep(_PAUSE)
 
     async def _follow_releases(self) -> None:
@@ -247,8 +260,9 @@ class Follower:
                     await self._until_updated(_PAUSE)  # Replacing a request that waits would close its connection.
                 elif not integer(assigned["revision"]):
                     self._update(received=0, failed=False)
-                    self._error = ConfigError(f"no release of {self._prefixes[-1]!r} has been rolled out")
-                    self._arrived.set()
+                    self._cannot_follow(ConfigError(f"no release of {self._prefixes[-1]!r} has been rolled out"))
+                else:
+                    self.follow_error = None
 
     async def _follow_keys(self) -> None:
         subject = {"prefix": self._prefixes if all(self._prefixes) else []}

@@ -34,6 +34,11 @@ class _Live:
         """The config in effect. Read values that belong together from one such snapshot."""
         return self._current
 
+    @property
+    def follow_error(self) -> HoldfastError | None:
+        """Why changes do not arrive at present, such as an expired token. The client keeps trying."""
+        return self._follower.follow_error
+
     def __getitem__(self, name: str) -> str:
         return self.current[name]
 
@@ -115,8 +120,10 @@ class LiveConfig(_Live):
             follower = self._new_follower()
             if self._followers.setdefault(os.getpid(), follower) is follower:
                 self._follower = follower
-                with suppress(HoldfastError):
+                try:
                     self._apply_first(self._current)
+                except HoldfastError as error:
+                    log.warning("keeping the current config: %s", error)
                 threading.Thread(target=self._follow, name="holdfast-config", daemon=True).start()
         return self._current
 

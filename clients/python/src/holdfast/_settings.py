@@ -78,7 +78,9 @@ class Settings:
         self.deadline: float = given.get("deadline", 30.0)
         if not (self.attempt_timeout > 0 and self.deadline > 0):
             raise SetupError("attempt_timeout and deadline must be positive")
-        scheme = "https" if ca or cert or self.server_name else "http"
+        has_pod_token = pod is not None and (pod / "token").exists()
+        has_token = token_file or "token" in given or has_pod_token
+        scheme = "https" if has_token or ca or cert or self.server_name else "http"
         texts = endpoints.split(",") if isinstance(endpoints, str) else endpoints
         self.endpoints = [_parse_endpoint(text.strip(), scheme) for text in texts]
         if not self.endpoints:
@@ -95,7 +97,7 @@ class Settings:
             self.token = Token(token_file, secure if is_pods else self.endpoints)
         elif "token" in given:
             self.token = Token(given["token"], self.endpoints)
-        elif pod and pod_endpoint and not cert and (pod / "token").exists():
+        elif pod and pod_endpoint and has_pod_token and not cert:
             self.token = Token(pod / "token", [pod_endpoint])
 
     @property

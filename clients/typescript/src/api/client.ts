@@ -3,7 +3,7 @@
  * volume. With `endpoints`, only `name` does. `HTTPS_PROXY` and `NO_PROXY` apply in both cases.
  */
 export interface ClientOptions {
-  /** URLs, or `host:port`, which means HTTPS if there is a TLS setting. All must lead to one cluster. */
+  /** URLs, or `host:port`, which means HTTPS if there is a token or a TLS setting. All must lead to one cluster. */
   endpoints?: readonly string[] | undefined;
   /** The namespace of all locks, elections and keys. Default: `default`. */
   namespace?: string | undefined;

@@ -19,7 +19,7 @@ export interface LiveOptions extends CallOptions {
   health?: ((signal: AbortSignal) => unknown) | undefined;
   /** The number of failed checks after which this consumer has failed. Default: 5. */
   healthFailures?: number | undefined;
-  /** Keeps the last good config, to start from if the cluster does not respond within 2 s or has no usable one. */
+  /** Keeps the last good config, to start from if the cluster does not respond within 2 s, has no usable one, or refuses with another error than `forbidden`. */
   cacheFile?: string | undefined;
   /** Accepts a prefix without keys. */
   allowEmpty?: boolean | undefined;
@@ -33,6 +33,8 @@ export interface LiveOptions extends CallOptions {
 export interface LiveConfig extends AsyncDisposable {
   /** Read it once for values that belong together. */
   readonly current: Snapshot;
+  /** Why changes do not arrive at present, such as a token that has expired. The config stays, and the client keeps trying. */
+  readonly followError: Error | undefined;
   /** The same as `current.text(name)`. */
   text(name: string): string | undefined;
   /** Stops following, and reports that. With an error, it withdraws a release that is being rolled out. */

@@ -101,7 +101,7 @@ export class Endpoint {
       // OpenSSL's own message for this is "wrong version number".
       const message =
         isInHandshake && /wrong version number|packet length/.test(error.message)
-          ? "it does not speak TLS"
+          ? "it does not speak TLS; for plain HTTP, start the endpoint with http://"
           : describe(error);
       // Without a socket, the error is the proxy's.
       hooks.onFailure({ message, isPermanent: hasSocket && (isTlsFault || code.startsWith("HPE_")) });

@@ -61,6 +61,10 @@ export class OpenConfig implements LiveConfig {
     return this.#state.current as Snapshot;
   }
 
+  get followError(): Error | undefined {
+    return this.#state.followError;
+  }
+
   text(name: string): string | undefined {
     return this.current.text(name);
   }

@@ -38,7 +38,7 @@ export class KeyFollower {
         await this.#read();
       } catch (error) {
         if (!(error instanceof CompactedError || error instanceof HistoryChangedError)) {
-          await state.failed(error);
+          await state.cannotFollow(error);
         }
         await pauseUntil(now() + RESTART_PAUSE_MS, [state.stopped], BACKGROUND);
       }
@@ -48,7 +48,7 @@ export class KeyFollower {
   async #read(): Promise<void> {
     const { transport, prefixes, stopped } = this.#state;
     for await (const event of watchKeys(transport, { prefix: prefixes }, { signals: [stopped], background: true })) {
-      this.#state.reached();
+      this.#state.follows();
       if (event.initial) {
         this.#items.clear();
       }

@@ -54,7 +54,7 @@ export class ReleaseFollower {
         waitMs = this.#delivery?.isProvisional ? EVIDENCE_PERIOD_MS : REPORT_PERIOD_MS;
       } catch (error) {
         if (!changed.aborted) {
-          await this.#state.failed(error);
+          await this.#state.cannotFollow(error);
           await pauseUntil(now() + RESTART_PAUSE_MS, [stopped], BACKGROUND);
         }
       }
@@ -63,14 +63,15 @@ export class ReleaseFollower {
 
   async #receive(assignment: Schemas["Assignment"]): Promise<void> {
     const { consumer } = this.#state;
-    this.#state.reached();
     if (assignment.revision === 0) {
+      this.#state.reached();
       this.#assign(undefined);
       consumer.update({ received: 0 });
       const missing = new ConfigError(`the prefix ${JSON.stringify(this.#prefix)} has no release that was rolled out`);
-      await this.#state.failed(this.#rejection ?? missing);
+      await this.#state.cannotFollow(this.#rejection ?? missing);
       return;
     }
+    this.#state.follows();
     const snapshot = assignment.release ? snapshotOf(assignment.release) : this.#delivery?.snapshot;
     if (snapshot === undefined) {
       return;

@@ -2,7 +2,7 @@
 
 import type { LiveOptions, Snapshot } from "../api/live.js";
 import { at, type Cancel, now } from "../clock.js";
-import { ConfigError, describe, UnavailableError } from "../errors.js";
+import { ConfigError, describe, HoldfastError } from "../errors.js";
 import type { Transport } from "../http/transport.js";
 import { Cache } from "./cache.js";
 import { Consumer } from "./consumer.js";
@@ -23,6 +23,7 @@ export class LiveState {
   /** Settles with the first config. */
   readonly started: Promise<Snapshot>;
   current: Snapshot | undefined;
+  followError: Error | undefined;
   readonly #stop = new AbortController();
   readonly #cache: Cache | undefined;
   #cancelCacheStart: Cancel | undefined;
@@ -51,6 +52,23 @@ export class LiveState {
     this.#cancelCacheStart?.();
   }
 
+  /** Records that changes arrive. */
+  follows(): void {
+    this.reached();
+    if (this.followError !== undefined) {
+      this.followError = undefined;
+      this.#warning = undefined;
+    }
+  }
+
+  /** Records why changes do not arrive. */
+  async cannotFollow(error: unknown): Promise<void> {
+    if (!this.stopped.aborted) {
+      this.followError = error as Error;
+      await this.failed(error);
+    }
+  }
+
   /** Puts a config into effect. Returns the error if the program rejects it. */
   apply(next: Snapshot): Promise<ConfigError | undefined> {
     return this.#inTurn(() => this.#apply(next));
@@ -73,7 +91,7 @@ export class LiveState {
   /** A running program keeps its config. One that starts uses the cache, or gets the error. */
   async failed(error: unknown): Promise<void> {
     const message = describe(error);
-    if (this.current === undefined && (error instanceof UnavailableError || error instanceof ConfigError)) {
+    if (this.current === undefined && error instanceof HoldfastError && error.code !== "forbidden") {
       await this.#startFromCache(message);
     }
     if (this.current === undefined) {

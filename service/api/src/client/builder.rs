@@ -62,8 +62,8 @@ impl ClientBuilder {
         self
     }
 
-    /// Sets the bearer token: a static token, a JWT or an admin token. It is sent with every request, in
-    /// cleartext if the endpoint is `http://`.
+    /// Sets the bearer token: a static token, a JWT or an admin token. It is sent with every request, and
+    /// makes `https` the scheme of endpoints that have none.
     pub fn token(mut self, token: &str) -> Self {
         self.token = Some(BearerToken::fixed(token));
         self
@@ -119,12 +119,13 @@ impl ClientBuilder {
     /// # Errors
     /// [`BuildError`] if there is no endpoint, an endpoint is malformed, or the token is invalid.
     pub fn build(self) -> Result<Client, BuildError> {
-        let endpoints = self.endpoints.iter().map(|text| parse_endpoint(text, self.prefers_tls));
+        let prefers_tls = self.prefers_tls || self.token.is_some();
+        let token = self.token.map(|token| token.ok_or(BuildError::Token)).transpose()?;
+        let endpoints = self.endpoints.iter().map(|text| parse_endpoint(text, prefers_tls));
         let endpoints = endpoints.collect::<Result<Vec<_>, _>>()?;
         if endpoints.is_empty() {
             return Err(BuildError::NoEndpoint);
         }
-        let token = self.token.map(|token| token.ok_or(BuildError::Token)).transpose()?;
         let routes = routes(endpoints, self.proxy.as_ref());
         let pool = Pool::new(PoolSettings {
             proxy: self.proxy.filter(|_| routes.iter().any(|route| route.is_proxied)),
@@ -161,7 +162,8 @@ pub(super) fn parse_endpoint(text: &str, prefers_tls: bool) -> Result<Url, Build
 impl Client {
     /// Returns a builder for a client of these endpoints, each `http://host:port`, `https://host:port` or
     /// `host:port`, followed by a path if a reverse proxy serves the API below one. The client starts with the first
-    /// endpoint. `https://` requires the feature `tls`. Such an endpoint is also tried through the proxy in `HTTPS_PROXY`.
+    /// endpoint. With a token or TLS options, `host:port` means `https://`, which requires the feature `tls`. Such an endpoint is
+    /// also tried through the proxy in `HTTPS_PROXY`.
     pub fn builder(endpoints: impl IntoIterator<Item = impl Into<String>>) -> ClientBuilder {
         ClientBuilder {
             endpoints: endpoints.into_iter().map(Into::into).collect(),

@@ -125,7 +125,7 @@ pub enum AttemptError {
 #[non_exhaustive]
 pub enum TlsFault {
     /// The endpoint is `https://`, but the server speaks plain HTTP.
-    #[error("the server does not speak TLS")]
+    #[error("the server does not speak TLS; for plain HTTP, start the endpoint with http://")]
     NotTls,
     /// No trusted CA has signed the server's certificate.
     #[error("the server's certificate is not signed by a trusted CA")]
@@ -198,16 +198,6 @@ impl ClientError {
         }
     }
 
-    /// Returns whether the call ended without a response from a node.
-    pub(super) const fn is_without_response(&self) -> bool {
-        matches!(
-            self,
-            Self::Unreachable { .. }
-                | Self::OutcomeUnknown { .. }
-                | Self::Protocol { detail: ProtocolError::NotAProblem, .. }
-        )
-    }
-
     /// Returns the server's error code, if this is a [`Problem`](Self::Problem) with a code that this version
     /// knows. [`Problem::code_text`] returns any code.
     #[must_use]
@@ -231,7 +221,7 @@ impl From<Problem> for ClientError {
 const ENDPOINT_FORMS: &str = if cfg!(feature = "tls") {
     "expected http://host:port or host:port, with an optional path; or https:// for TLS"
 } else {
-    "expected http://host:port or host:port, with an optional path; https:// requires the feature `tls` of holdfast-api"
+    "expected http://host:port, with an optional path; https://, which host:port means with a token, requires the feature `tls` of holdfast-api"
 };
 
 /// The error returned when a client cannot be built.

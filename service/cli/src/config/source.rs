@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use clap::Args;
 use holdfast_api::client::{ConfigError, ConfigFollower, ConfigSnapshot, ConfigSource};
 use holdfast_api::config::ConfigItem;
+use holdfast_api::terminal::printable;
 use holdfast_runtime::exit::{ExitReason, Fatal};
 use holdfast_types::limits;
 
@@ -29,7 +30,8 @@ pub(super) struct SourceArgs {
     /// Use the local state of a node, which works without a quorum and on a standby. Releases only start from it
     #[arg(long)]
     stale: bool,
-    /// Keep the last good config in this file, and start from it if the cluster does not respond within 2s
+    /// Keep the last good config in this file, and start from it if the cluster does not respond within 2s, or refuses with another
+    /// error than `forbidden`
     #[arg(long, value_name = "FILE")]
     pub(super) cache: Option<PathBuf>,
     /// Accept a prefix that has no keys
@@ -76,10 +78,8 @@ impl SourceArgs {
 
 pub(super) fn warn_if_cached(follower: &ConfigFollower, snapshot: &ConfigSnapshot) {
     if follower.is_cached() {
-        output::warning(&format!(
-            "the cluster does not respond; using the last good copy, of {}",
-            version(snapshot)
-        ));
+        let why = follower.follow_error().unwrap_or_else(|| "the cluster does not respond".to_owned());
+        output::warning(&format!("{}; using the last good copy, of {}", printable(&why), version(snapshot)));
     }
 }
 

@@ -80,14 +80,15 @@ impl ClusterClient {
     }
 
     /// Prints the remedy if the node that responded advertises other addresses than the membership has.
-    pub(crate) fn show_moved(view: &ClusterView) -> Result<(), Fatal> {
+    pub(crate) fn show_moved(&self, view: &ClusterView) -> Result<(), Fatal> {
         if !has_moved(&view.this_node, &view.members) {
             return Ok(());
         }
         output::line(&format!(
             "\nThe addresses of {} differ from those in the membership. If it has moved, run `holdfast \
              cluster set-address {}`.",
-            view.name, view.this_node.api
+            view.name,
+            self.endpoints.node_url(&view.this_node.api)
         ))
     }
 
@@ -125,7 +126,7 @@ impl ClusterClient {
 
     /// Returns a member if it responds at the API address that the membership has.
     async fn member_node(&self, member: &MemberView) -> Option<MemberNode> {
-        let at = Self::new(self.endpoints.at_node(&member.api).ok()?);
+        let at = Self::new(self.endpoints.at_node(&self.endpoints.node_url(&member.api)).ok()?);
         let view = quick_view(&at).await.filter(|view| view.node_id == member.id)?;
         Some(MemberNode { at, view })
     }

@@ -43,6 +43,8 @@ struct Shared {
     /// The newest config and the error after it, until they are taken.
     inbox: Mutex<(Option<ConfigSnapshot>, Option<ConfigError>)>,
     arrived: Notify,
+    /// Unlike the error in the inbox, this stays until following works again.
+    follow_error: watch::Sender<Option<String>>,
     last_good: tokio::sync::Mutex<LastGood>,
 }
 
@@ -62,6 +64,7 @@ impl ConfigFollower {
             report,
             inbox: Mutex::default(),
             arrived: Notify::new(),
+            follow_error: watch::Sender::new(None),
             last_good: Default::default(),
         });
         let mut tasks = JoinSet::new();
@@ -83,7 +86,7 @@ impl ConfigFollower {
             Some(cached) => timeout(CACHE_DELAY, self.shared.take())
                 .await
                 .ok()
-                .filter(|next| !next.as_ref().is_err_and(ConfigError::is_outage))
+                .filter(|next| !next.as_ref().is_err_and(ConfigError::allows_cache))
                 .ok_or(cached),
             None => Ok(self.shared.take().await),
         };
@@ -96,6 +99,16 @@ impl ConfigFollower {
     #[must_use]
     pub const fn is_cached(&self) -> bool {
         self.is_cached
+    }
+
+    /// Returns why changes do not arrive at present, if that is known.
+    #[must_use]
+    pub fn follow_error(&self) -> Option<String> {
+        self.shared.follow_error.borrow().clone()
+    }
+
+    pub(super) fn follow_errors(&self) -> watch::Receiver<Option<String>> {
+        self.shared.follow_error.subscribe()
     }
 
     async fn last_good(&self) -> Option<ConfigSnapshot> {
@@ -246,6 +259,7 @@ impl Shared {
     }
 
     fn deliver(&self, snapshot: ConfigSnapshot) {
+        self.follow_error.send_replace(None);
         self.update(|report| {
             // The program may be stuck in the release that came in between.
             if report.released && report.received != 0 && report.applied == snapshot.revision {
@@ -268,6 +282,14 @@ impl Shared {
         self.arrived.notify_one();
     }
 
+    fn cannot_follow(&self, error: ConfigError) {
+        let reason = Some(error.to_string());
+        if self.follow_error.send_replace(reason.clone()) != reason {
+            tracing::warn!(prefixes = ?self.source.report.prefixes, %error, "cannot follow the config");
+        }
+        self.deliver_error(error);
+    }
+
     async fn receive(self: Arc<Self>) {
         let mut probation = None;
         let mut floor = 0;
@@ -278,7 +300,7 @@ impl Shared {
                 Box::pin(self.follow_keys(&mut floor)).await
             };
             let Err(error) = ended else { return };
-            self.deliver_error(error.into());
+            self.cannot_follow(error.into());
             sleep(PAUSE).await;
         }
     }
@@ -326,7 +348,9 @@ impl Shared {
                     timeout(PAUSE, reports.wait_for(|now| now.failed || now.applied == now.received)).await;
             } else if assigned.revision == 0 {
                 self.update(|report| (report.received, report.failed) = (0, false));
-                self.deliver_error(ConfigError::NoRelease(report.prefixes.pop().unwrap_or_default()));
+                self.cannot_follow(ConfigError::NoRelease(report.prefixes.pop().unwrap_or_default()));
+            } else {
+                self.follow_error.send_replace(None);
             }
             let is_watchful =
                 probation.is_some() && (self.source.health.is_some() || self.source.cache.is_some());

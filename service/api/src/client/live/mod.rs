@@ -14,6 +14,7 @@ pub use self::follower::ConfigFollower;
 use self::health::{HEALTH_FAILURES_DEFAULT, HealthCheck};
 pub use self::snapshot::ConfigSnapshot;
 use crate::client::{Client, ClientError, client_name, random_id};
+use crate::error::ErrorCode;
 use crate::query::{Consistency, ListQuery};
 use crate::releases::ConsumerReport;
 
@@ -39,10 +40,9 @@ pub enum ConfigError {
 }
 
 impl ConfigError {
-    /// Returns whether the cluster did not respond, or cannot serve requests now.
-    fn is_outage(&self) -> bool {
-        matches!(self, Self::Request(ClientError::Problem(problem)) if problem.retryable || 500 <= problem.status())
-            || matches!(self, Self::Request(error) if error.is_without_response())
+    /// Returns whether a program may start from its last good copy after this error.
+    fn allows_cache(&self) -> bool {
+        matches!(self, Self::Request(error) if error.code() != Some(ErrorCode::Forbidden))
     }
 }
 
@@ -122,7 +122,8 @@ impl ConfigSource {
         self
     }
 
-    /// Keeps the last good config in a file, and starts from it if the cluster does not respond within 2 s.
+    /// Keeps the last good config in a file, and starts from it if the cluster does not respond within 2 s, or refuses with
+    /// another error than `forbidden`.
     pub fn cache(mut self, path: impl Into<PathBuf>) -> Self {
         self.cache = Some(path.into());
         self
@@ -212,7 +213,11 @@ impl ConfigSource {
                 }
             };
             let closing = Arc::new(Notify::new());
-            drop(sender.send(Ok(LiveConfig(value.subscribe(), Arc::clone(&closing)))));
+            drop(sender.send(Ok(LiveConfig {
+                value: value.subscribe(),
+                follow_error: follower.follow_errors(),
+                closing: Arc::clone(&closing),
+            })));
             loop {
                 let next = tokio::select! {
                     next = follower.next() => next,
@@ -232,11 +237,19 @@ impl ConfigSource {
 
 /// Config that is replaced as a whole when it changes. It stops following when its last clone is dropped.
 #[derive(Debug)]
-pub struct LiveConfig<T>(watch::Receiver<Arc<T>>, Arc<Notify>);
+pub struct LiveConfig<T> {
+    value: watch::Receiver<Arc<T>>,
+    follow_error: watch::Receiver<Option<String>>,
+    closing: Arc<Notify>,
+}
 
 impl<T> Clone for LiveConfig<T> {
     fn clone(&self) -> Self {
-        Self(self.0.clone(), Arc::clone(&self.1))
+        Self {
+            value: self.value.clone(),
+            follow_error: self.follow_error.clone(),
+            closing: Arc::clone(&self.closing),
+        }
     }
 }
 
@@ -244,20 +257,27 @@ impl<T> LiveConfig<T> {
     /// Returns the current value without a request.
     #[must_use]
     pub fn get(&self) -> Arc<T> {
-        Arc::clone(&self.0.borrow())
+        Arc::clone(&self.value.borrow())
+    }
+
+    /// Returns why changes do not arrive at present, such as a token that has expired. The value stays, and the client keeps
+    /// trying. Each new reason is also a warning of `tracing`.
+    #[must_use]
+    pub fn follow_error(&self) -> Option<String> {
+        self.follow_error.borrow().clone()
     }
 
     /// Stops following, for all clones. Without this call, the cluster notices the end of the program after 20 s.
     pub async fn close(mut self) {
-        self.1.notify_one();
-        while self.0.changed().await.is_ok() {}
+        self.closing.notify_one();
+        while self.value.changed().await.is_ok() {}
     }
 
     /// Waits for a value that this method has not returned yet, other than the first.
     pub async fn changed(&mut self) -> Arc<T> {
-        if self.0.changed().await.is_err() {
+        if self.value.changed().await.is_err() {
             std::future::pending::<()>().await;
         }
-        Arc::clone(&self.0.borrow_and_update())
+        Arc::clone(&self.value.borrow_and_update())
     }
 }

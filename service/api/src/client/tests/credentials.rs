@@ -37,7 +37,7 @@ async fn a_token_file_is_read_for_every_request_and_its_last_token_outlives_it()
     let dir = tempfile::tempdir().unwrap();
     let server = MockServer::start((0..4).map(|_| deleted())).await;
     let file = write(dir.path(), "token", "\u{feff}# for the nightly job\r\nfirst  \r\nolder\r\n");
-    let client = unhedged(Client::builder([server.address()]).token_file(&file).unwrap());
+    let client = unhedged(Client::builder([server.url()]).token_file(&file).unwrap());
     client.delete_session("s").await.unwrap();
     for text in ["second", ""] {
         write(dir.path(), "token", text);
@@ -140,7 +140,7 @@ mod pod {
     async fn its_token_goes_only_to_its_endpoint_and_never_over_plain_http() {
         let dir = tempfile::tempdir().unwrap();
         let server = MockServer::start([deleted(), deleted()]).await;
-        let implicit = ClientSettings { endpoints: vec![server.address()], ..settings(dir.path()) };
+        let implicit = ClientSettings { endpoints: vec![server.url()], ..settings(dir.path()) };
         let builder = implicit.builder().unwrap();
         assert_eq!(token_for(&builder, "https://LOCALHOST:7700/").as_deref(), Some("pod-token"));
         for other in ["http://localhost:7700", "https://localhost:7710", "https://localhost:7700/other"] {

@@ -144,6 +144,10 @@ impl MockServer {
         self.address.clone()
     }
 
+    pub(super) fn url(&self) -> String {
+        format!("http://{}", self.address)
+    }
+
     pub(super) fn requests(&self) -> Vec<RecordedRequest> {
         self.seen.borrow().clone()
     }

@@ -57,7 +57,7 @@ async fn an_endpoint_that_refuses_the_connection_is_skipped() {
 #[tokio::test]
 async fn an_admin_token_goes_with_every_call_and_is_never_shown() {
     let server = MockServer::start([MockAction::Respond(namespace()), MockAction::Respond(written())]).await;
-    let builder = Client::builder([server.address()]).admin_token("a-token-of-some-length");
+    let builder = Client::builder([server.url()]).admin_token("a-token-of-some-length");
     let shown = format!("{builder:?}");
     let client = builder.build().unwrap();
     client.get_namespace("default", &ReadQuery::default()).await.unwrap();

@@ -447,7 +447,7 @@ async fn a_watch_waits_for_its_token_file_to_be_renewed() {
     let rejected =
         MockAction::RespondWhen(signal, problem(Problem::new(ErrorCode::Unauthenticated, "expired")));
     let server = MockServer::start([expired_after(5), rejected, stream(change(6), StreamEnd::Stay)]).await;
-    let mut watch = watch_of(&unhedged(Client::builder([server.address()]).token_file(file.path()).unwrap()));
+    let mut watch = watch_of(&unhedged(Client::builder([server.url()]).token_file(file.path()).unwrap()));
     let (items, ()) = tokio::join!(items(&mut watch, 2), async {
         server.wait_for(2).await;
         std::fs::write(&file, "new").unwrap();
@@ -468,7 +468,7 @@ async fn a_watch_fails_if_its_token_is_fixed_or_is_not_renewed_in_time() {
     for is_fixed in [true, false] {
         let rejections = (0..10).map(|_| super::credentials::unauthenticated());
         let server = MockServer::start(std::iter::once(expired_after(5)).chain(rejections)).await;
-        let builder = Client::builder([server.address()]).deadline(Duration::from_millis(200));
+        let builder = Client::builder([server.url()]).deadline(Duration::from_millis(200));
         let builder = if is_fixed { builder.token("old") } else { builder.token_file(file.path()).unwrap() };
         let mut watch = watch_of(&unhedged(builder));
         assert_eq!(items(&mut watch, 1).await, ["change 5"]);

@@ -116,7 +116,7 @@ async fn reject(cluster: &mut Cluster) -> Result<()> {
     }
     ensure!(admin.view(leader).await?.membership_log_id == before.membership_log_id);
     let shown = Shell::at(&[copy.api_url()])?.text(&["cluster", "status"])?;
-    ensure!(shown.contains(&format!("cluster set-address {}", to_copy.api)), "{shown}");
+    ensure!(shown.contains(&format!("cluster set-address http://{}", to_copy.api)), "{shown}");
     Ok(())
 }
 

@@ -20,6 +20,14 @@ async fn tls_mistakes_fail_at_once_and_name_the_fix() -> Result<()> {
     let list = |code, flags: &[&str]| shell.refusal(code, &[&["lock", "list"], flags].concat());
     contains(&list(UNAVAILABLE, &["--endpoint", &tls])?, &[AT_ONCE, "does not speak TLS", "use http://"])?;
     shell.text(&["lock", "list", "--endpoint", &format!("{tls},{plain}")])?;
+    // The token alone selects TLS, also for the address in an argument.
+    let address = cluster.nodes()[0].addresses().api.to_string();
+    let without_ca = shell.clone().with_env("HOLDFAST_CA_FILE", "").with_env("HOLDFAST_ENDPOINT", &plain);
+    for command in ["lock list --endpoint", "cluster set-address", "standby switchover"] {
+        let message = without_ca.refusal(UNAVAILABLE, &words(&format!("{command} {address}")))?;
+        contains(&message, &[AT_ONCE, "does not speak TLS", "use http://"])?;
+    }
+    without_ca.text(&["cluster", "set-address", &plain])?;
     contains(&shell.refusal(NEGATIVE, &["whoami"])?, &["mode open", "--access enforced"])?;
 
     cluster.restart_in(0, AccessMode::Enforced).await?;

@@ -2,6 +2,7 @@
 
 mod connection;
 mod policy;
+mod refused_config;
 
 use std::path::Path;
 

@@ -14,8 +14,11 @@ use serde_json::{Value, json};
 
 use super::case::soon;
 use super::{Action, ContractCase, EVENT_TIMEOUT, LONG_MS, TappedRequest, for_each_client};
+use crate::clients::driver::Driver;
 
 const REPORTS: &str = "POST /consumers";
+/// The time for which a watch retries a 401 if its token is in a file.
+const CALL_TIME: Duration = Duration::from_secs(30);
 
 /// Creates a release of `base/` and `app/` with this color, and returns its revision.
 async fn create_release(case: &ContractCase, color: &str) -> Result<u64> {
@@ -304,6 +307,98 @@ async fn c19_a_provisional_release_needs_a_pass_and_is_not_saved() -> Result<()>
         expect_config(case, &released("green")).await?;
         end(case).await?;
         wait_reports(case, 1, json!({ "leaving": true })).await.map(drop)
+    })
+    .await
+}
+
+/// Rejects all requests from now on, and ends those that are open.
+fn refuse(case: &ContractCase, code: ErrorCode) {
+    case.tap.reset();
+    case.tap.on("", Action::problem(code));
+    case.tap.disconnect();
+}
+
+/// Waits until a live config has this color, and its status and its log name this refusal. Without one, the status must be clear.
+async fn wait_status(driver: &Driver, color: &str, refusal: Option<ErrorCode>) -> Result<()> {
+    let code = refusal.map(|code| code.to_string());
+    let what = format!("the color {color} with the refusal {code:?}");
+    poll(&what, CALL_TIME + EVENT_TIMEOUT, async || {
+        let status = driver.call(json!({ "op": "config" })).await.unwrap_or_default();
+        let log = driver.file("warnings");
+        let is_told = match &code {
+            Some(code) => status["follow_error"].to_string().contains(code) && log.contains(code),
+            None => status["follow_error"].is_null(),
+        };
+        if is_told && status["config"]["color"] == color {
+            return Polled::Ready(());
+        }
+        Polled::NotYet(format!("{status}, with the log {log:?}"))
+    })
+    .await
+}
+
+#[tokio::test]
+#[ignore = "needs an outside program: make test-ecosystem"]
+async fn c19_a_refusal_is_in_the_log_and_the_status_and_only_forbidden_stops_a_start() -> Result<()> {
+    for_each_client(async |case| {
+        let scratch = Scratch::new()?;
+        let endpoint = case.tap.url(0);
+        publish(case, "blue").await?;
+        for (field, value) in
+            [("prefixes", json!([case.below("app/")])), ("release", json!(case.below("app/")))]
+        {
+            let cache = scratch.path().join(field);
+            let live = json!({ "op": "live", field: value, "cache": cache });
+            let new_driver = async || case.driver_with(&[("HOLDFAST_ENDPOINT", &endpoint)]).await;
+
+            let running = new_driver().await?;
+            running.call(live.clone()).await?;
+            wait_saved(&cache, b"").await?;
+            for code in [ErrorCode::Unauthenticated, ErrorCode::Forbidden] {
+                refuse(case, code);
+                wait_status(&running, "blue", Some(code)).await.context(field)?;
+            }
+            let log = running.file("warnings");
+            let enough = case.tap.count("") + 4;
+            case.tap.wait_for("further attempts", enough, "", |_| true).await?;
+            ensure!(running.file("warnings") == log, "it repeats its warning: {}", running.file("warnings"));
+
+            let starting = new_driver().await?;
+            starting.expect_error(live.clone(), "forbidden").await.context(field)?;
+            refuse(case, ErrorCode::Unauthenticated);
+            let without_cache = json!({ "op": "live", field: value });
+            starting.expect_error(without_cache, "unauthenticated").await.context(field)?;
+            let starting = new_driver().await?;
+            soon(starting.call(live)).await.context("a start from the cache file")?;
+            wait_status(&starting, "blue", Some(ErrorCode::Unauthenticated)).await.context(field)?;
+
+            case.tap.reset();
+            for driver in [&running, &starting] {
+                wait_status(driver, "blue", None).await.context(field)?;
+            }
+        }
+        Ok(())
+    })
+    .await
+}
+
+#[tokio::test]
+#[ignore = "needs an outside program: make test-ecosystem"]
+async fn c19_a_token_file_that_is_not_renewed_is_a_refusal_too() -> Result<()> {
+    for_each_client(async |case| {
+        let scratch = Scratch::new()?;
+        let file = scratch.path().join("token");
+        std::fs::write(&file, "expiring")?;
+        let variables =
+            [("HOLDFAST_ENDPOINT", &*case.tap.url(0)), ("HOLDFAST_TOKEN_FILE", &file.to_string_lossy())];
+        let driver = case.driver_with(&variables).await?;
+        case.put("app/color", "blue").await?;
+        driver.call(json!({ "op": "live", "prefixes": [case.below("app/")] })).await?;
+        refuse(case, ErrorCode::Unauthenticated);
+        case.put("app/color", "green").await?;
+        wait_status(&driver, "blue", Some(ErrorCode::Unauthenticated)).await?;
+        case.tap.reset();
+        wait_status(&driver, "green", None).await
     })
     .await
 }

@@ -191,6 +191,41 @@ async fn c17_a_token_goes_only_where_it_may() -> Result<()> {
 
 #[tokio::test]
 #[ignore = "needs an outside program: make test-ecosystem"]
+async fn c17_a_token_travels_in_plaintext_only_to_an_endpoint_that_says_http() -> Result<()> {
+    for_each_holder(async |case| {
+        let secure = SecureCase::new(case)?;
+        let file = secure.write("other", "file-token\n")?;
+        // Without a CA, only its token can select TLS.
+        std::fs::remove_file(secure.pod.join("ca.crt"))?;
+        // The node serves plain HTTP, so it would grant the lock to a client that does not insist on TLS.
+        let address = case.node.to_string();
+        for source in [
+            ("HOLDFAST_TOKEN", "variable-token"),
+            ("HOLDFAST_TOKEN_FILE", text(&file)),
+            ("HOLDFAST_POD_DIR", text(&secure.pod)),
+        ] {
+            let driver = case.driver_with(&[("HOLDFAST_ENDPOINT", &address), source]).await?;
+            let result = soon(driver.send(&case.command("lock", json!({ "forever": true })))).await?;
+            ensure!(!result["error"].is_null(), "with {source:?}, it has used plain HTTP: {result}");
+            let message = result["error"]["message"].to_string() + &driver.file("warnings");
+            ensure!(message.contains("start the endpoint with http://"), "no remedy in {message}");
+        }
+
+        // Nor does a redirect take the token elsewhere.
+        let location = format!("Location: {}/v1/whoami", case.tap.url(2));
+        let endpoint = case.tap.url(1);
+        case.tap.on_next(1, at(1, CLAIMS), Action::response(307, &[&location], ""));
+        let variables = [("HOLDFAST_ENDPOINT", endpoint.as_str()), ("HOLDFAST_TOKEN", "variable-token")];
+        let driver = case.driver_with(&variables).await?;
+        expect_token(&acquire(case, &driver, "plain").await?, Some("variable-token"))?;
+        ensure!(case.tap.count(at(2, "")) == 0, "it has followed a redirect");
+        Ok(())
+    })
+    .await
+}
+
+#[tokio::test]
+#[ignore = "needs an outside program: make test-ecosystem"]
 async fn c17_an_endpoint_can_have_a_path() -> Result<()> {
     for_each_holder(async |case| {
         case.tap.on("", Action::EditPath(|path| path.replacen("/sub/path/v1/", "/v1/", 1)));

@@ -14,6 +14,7 @@ record Failure(String code, int status, String message, Applied applied, Kind ki
     static final String WOULD_DEADLOCK = "would-deadlock";
     static final String CLAIM_ENDED = "claim-ended";
     static final String UNAUTHENTICATED = "unauthenticated";
+    static final String FORBIDDEN = "forbidden";
     static final String CONFIG_UNUSABLE = "config-unusable";
 
     /** The way in which a call has ended. */

@@ -32,7 +32,7 @@ public final class HoldfastBuilder {
         return set(Settings.NAMESPACE, value);
     }
 
-    /** Sets a bearer token. It is sent to every endpoint, in cleartext to those without TLS. */
+    /** Sets a bearer token. It is sent to every endpoint, and makes {@code host:port} mean HTTPS. */
     public HoldfastBuilder token(String value) {
         given.put(Settings.TOKEN_FILE, "");
         return set(Settings.TOKEN, value);

@@ -74,7 +74,7 @@ public final class LiveConfig implements AutoCloseable {
         return isFromCache;
     }
 
-    /** Returns why changes do not arrive at present, such as a right that was removed. The config stays, and the client keeps trying. */
+    /** Returns why changes do not arrive at present, such as a token that has expired. The config stays, and the client keeps trying. */
     public Optional<String> followError() {
         return inbox.followerFailure().map(Failure::toString);
     }
@@ -125,15 +125,17 @@ public final class LiveConfig implements AutoCloseable {
     }
 
     private void keepReceiving() {
+        boolean isLogged = false;
         try {
             while (!isClosed.get()) {
                 try {
                     follower.follow();
                 } catch (HoldfastException e) {
-                    boolean isRepeated = inbox.followerFailure()
+                    isLogged &= inbox.followerFailure()
                             .filter(last -> last.is(e.code()))
                             .isPresent();
-                    if (current != null && !isRepeated && !isClosed.get()) {
+                    if (current != null && !isLogged && !isClosed.get()) {
+                        isLogged = true;
                         Threads.warn("keeping " + current + ", because it cannot be followed: " + e.getMessage());
                     }
                     inbox.followerFails(e.failure());
@@ -154,7 +156,7 @@ public final class LiveConfig implements AutoCloseable {
             try {
                 delivery = inbox.take(until);
             } catch (HoldfastException e) {
-                if (cached != null && e.isTransient()) {
+                if (cached != null && !e.failure().is(Failure.FORBIDDEN, Failure.CONFIG_UNUSABLE, Failure.CLOSED)) {
                     break;
                 }
                 throw rejection == null ? e.failure().toException() : rejection;
@@ -176,7 +178,8 @@ public final class LiveConfig implements AutoCloseable {
                 throw rejection;
             }
         }
-        Threads.warn("using the last good config, which is " + cached);
+        Threads.warn("using the last good config, which is " + cached
+                + followError().map(error -> ": " + error).orElse(""));
         rejection = apply(cached, true);
         if (rejection != null) {
             throw rejection;

@@ -64,8 +64,8 @@ public final class LiveOptions {
     }
 
     /**
-     * Keeps the last good config in a file, which is used if the cluster does not respond within 2 s at the start, and if the
-     * endpoints are the same. It has the
+     * Keeps the last good config in a file, which is used at the start if the cluster does not respond within 2 s, or
+     * refuses with another error than {@code forbidden}, and if the endpoints are the same. It has the
      * values unencrypted, and only its owner can read it.
      */
     public LiveOptions cacheFile(Path value) {

@@ -43,7 +43,8 @@ final class Settings {
             throw new IllegalArgumentException(
                     "no endpoint: set " + ENDPOINT + ", or mount the cluster's volume at " + DEFAULT_POD_DIR);
         }
-        boolean usesTls = caFile() != null || certFile() != null || serverName() != null;
+        boolean hasToken = tokenFile() != null || variable(TOKEN) != null;
+        boolean usesTls = hasToken || caFile() != null || certFile() != null || serverName() != null;
         return list == null
                 ? List.of(ofPod)
                 : Arrays.stream(list.split(",", -1))

@@ -24,6 +24,8 @@ import javax.net.ssl.TrustManagerFactory;
 final class Tls {
     /** Protects nothing, because the key store exists only in memory. */
     private static final String PASSWORD = "holdfast";
+    /** A part of the JDK's message for a response in plain HTTP. */
+    private static final String NOT_TLS = "SSL message";
 
     private final Supplier<TrustManager[]> trust;
     private final Supplier<KeyManager[]> identity;
@@ -50,7 +52,15 @@ final class Tls {
         // Without this, the name in the certificate is not checked.
         parameters.setEndpointIdentificationAlgorithm("HTTPS");
         socket.setSSLParameters(parameters);
-        socket.startHandshake();
+        try {
+            socket.startHandshake();
+        } catch (SSLException e) {
+            if (String.valueOf(e.getMessage()).contains(NOT_TLS)) {
+                throw new IOException(
+                        "the server does not speak TLS; for plain HTTP, start the endpoint with http://", e);
+            }
+            throw e;
+        }
         return socket;
     }
 
@@ -59,7 +69,7 @@ final class Tls {
         for (Throwable cause = error; cause != null; cause = cause.getCause()) {
             String message = cause instanceof SSLException ? String.valueOf(cause.getMessage()) : "";
             if (cause instanceof CertificateException
-                    || Stream.of("certificate", "unknown_ca", "SSL message").anyMatch(message::contains)) {
+                    || Stream.of("certificate", "unknown_ca", NOT_TLS).anyMatch(message::contains)) {
                 return true;
             }
         }

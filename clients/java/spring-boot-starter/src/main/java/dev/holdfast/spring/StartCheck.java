@@ -26,12 +26,13 @@ record StartCheck(ConfigurableListableBeanFactory beans, Holdfast holdfast, bool
         List<LiveImport> imports = beans.getBeanProvider(Imports.Status.class).stream()
                 .flatMap(status -> status.imports().stream())
                 .toList();
-        // The cache is there so that the application starts during an outage.
+        // The cache is there so that the application starts during an outage, and with a credential that has ended.
         if (imports.stream()
                 .anyMatch(imported -> imported.live().isFromCache()
-                        && imported.holdfast().lastContact().isEmpty())) {
+                        && (imported.holdfast().lastContact().isEmpty()
+                                || imported.live().followError().isPresent()))) {
             LogFactory.getLog(StartCheck.class)
-                    .warn("Holdfast is unavailable, so the rights of this application are not checked");
+                    .warn("The config is from the cache, so the rights of this application are not checked");
             return;
         }
         try {

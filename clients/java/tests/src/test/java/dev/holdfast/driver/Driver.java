@@ -99,7 +99,7 @@ public final class Driver {
                         watch.next().changes().stream()
                                 .map(change -> change.item().map(Item::text).orElse(""))
                                 .toList());
-            case "config" -> Map.of("config", Live.tree(live.current()));
+            case "config" -> Live.status(live);
             default -> executeWithoutResult(command, lock);
         };
     }

@@ -12,6 +12,7 @@ import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.ArrayList;
+import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 
@@ -39,6 +40,12 @@ final class Live {
         List<String> prefixes = new ArrayList<>();
         command.path("prefixes").forEach(prefix -> prefixes.add(prefix.asText()));
         return holdfast.liveConfig(prefixes, options);
+    }
+
+    static Map<String, Object> status(LiveConfig live) throws IOException {
+        Map<String, Object> status = new HashMap<>(Map.of("config", tree(live.current())));
+        live.followError().ifPresent(error -> status.put("follow_error", error));
+        return status;
     }
 
     /** Nests the items of a config, whose names are paths. */

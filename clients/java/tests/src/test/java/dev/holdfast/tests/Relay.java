@@ -20,6 +20,7 @@ final class Relay implements AutoCloseable {
     private final AtomicInteger requests = new AtomicInteger();
     private final AtomicInteger sharedKeepalives = new AtomicInteger();
     private volatile boolean freezesNew;
+    private volatile byte[] refusal;
 
     private static final class Link {
         private final Socket client;
@@ -79,8 +80,20 @@ final class Relay implements AutoCloseable {
         freezeOpen();
     }
 
+    /** Closes the open connections, and responds to all further requests with this error of a node. */
+    void refuse(int status, String code) throws IOException {
+        String problem = "{\"status\":%d,\"code\":\"%s\",\"applied\":\"no\"}".formatted(status, code);
+        refusal = "HTTP/1.1 %d Refused\r\nConnection: close\r\nContent-Length: %d\r\n\r\n%s"
+                .formatted(status, problem.length(), problem)
+                .getBytes(StandardCharsets.UTF_8);
+        for (Link link : links) {
+            drop(link);
+        }
+    }
+
     void heal() {
         freezesNew = false;
+        refusal = null;
     }
 
     private Void accept() throws IOException {
@@ -106,7 +119,10 @@ final class Relay implements AutoCloseable {
                     // The node of a test accepts no other name.
                     data = data.replaceFirst("\r\nHost: [^\r]*", "\r\nHost: localhost");
                 }
-                if (!link.isFrozen) {
+                byte[] response = refusal;
+                if (response != null) {
+                    link.client.getOutputStream().write(response);
+                } else if (!link.isFrozen) {
                     to.getOutputStream().write(data.getBytes(StandardCharsets.ISO_8859_1));
                 }
             }

@@ -143,6 +143,31 @@ class SpringStartTest {
         }
     }
 
+    @Test
+    void aRefusalIsInTheHealthAndOnlyForbiddenStopsAStartFromTheCache(@TempDir Path cache) throws Exception {
+        try (Relay relay = new Relay(server)) {
+            String[] arguments = {
+                "--spring.config.import=holdfast:refused/",
+                "--holdfast.config.cache=" + cache,
+                "--holdfast.endpoint=" + relay.endpoint()
+            };
+            server.client().put("refused/color", "blue");
+            try (ConfigurableApplicationContext context = Application.with().run(arguments)) {
+                relay.refuse(403, "forbidden");
+                Eventually.await("the refusal", () -> health(context).matches("UNKNOWN .*error=forbidden.*"));
+            }
+            expectFailure("forbidden", arguments);
+
+            relay.refuse(401, "unauthenticated");
+            try (ConfigurableApplicationContext context = Application.with().run(arguments)) {
+                assertEquals("blue", context.getEnvironment().getProperty("color"));
+                assertTrue(health(context).matches("UNKNOWN .*error=unauthenticated.*"), health(context));
+                relay.heal();
+                Eventually.await("a good health", () -> health(context).matches("UP .*fromCache=false.*"));
+            }
+        }
+    }
+
     /** The types differ between the versions of Spring Boot. */
     private static String health(ApplicationContext context) throws ReflectiveOperationException {
         Object indicator = context.getBean("holdfastHealthIndicator");
