@@ -120,6 +120,9 @@ pub struct RolloutRequest {
     /// For `start`: each step that has passed waits for the action `continue` while it stays healthy.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub manual: bool,
+    /// For `start`: start although the prefix has consumers of releases, and none of them has the right `report`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub force: bool,
 }
 
 /// The start or the end of a rollout, or a rollback.
@@ -230,6 +233,9 @@ pub struct Consumer {
     /// Whether it follows the keys instead of releases.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub follows_keys: bool,
+    /// Whether it follows releases without the right `report`, so that no rollout counts it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub lacks_vote: bool,
     /// Its last error, which may be an earlier one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
@@ -331,6 +337,13 @@ impl ReleaseStatus {
         };
         let done = self.consumers.iter().filter(|it| it.release.as_ref() == Some(release)).count();
         format!("{done} of {} run {release}", self.consumers.iter().filter(|it| !it.follows_keys).count())
+    }
+
+    /// Returns whether consumers follow the releases, and none of them has a vote in a rollout.
+    #[must_use]
+    pub fn lacks_voter(&self) -> bool {
+        let followers = || self.consumers.iter().filter(|it| !it.follows_keys);
+        followers().next().is_some() && followers().all(|it| it.lacks_vote)
     }
 
     /// Returns the state of a consumer as words for people. Unlike [`Consumer::state`], it takes the rollout into account.

@@ -148,9 +148,10 @@ impl Context {
         url(page, &[&[("ns", namespace.as_str())], parameters].concat())
     }
 
+    /// Executes a query. A secret value that the caller may not read is a stand-in.
     pub(crate) async fn read<Q: Query>(&self, query: Q) -> Result<Q::Output> {
         let mode = if self.is_stale { ReadMode::Stale } else { ReadMode::Linearizable };
-        let read = Box::pin(self.service.read(&self.caller, mode, query)).await;
+        let read = Box::pin(self.service.read_masked(&self.caller, mode, query)).await;
         self.caller.permit().end_scan();
         Ok(read?.value)
     }

@@ -78,6 +78,7 @@ impl From<ServiceError> for ConsoleError {
             ServiceError::Unauthenticated(detail) => Self::unauthenticated(detail),
             ServiceError::KeyNotFound(detail) => Self { is_missing_key: true, ..Self::not_found(detail) },
             ServiceError::SchemaViolation(violation) => Self::invalid(violation),
+            ServiceError::NeedsChoice(detail) => Self::conflict(detail),
             ServiceError::TooLarge(detail) => Self::invalid(detail),
             ServiceError::NoLeader(detail)
             | ServiceError::ShuttingDown(detail)

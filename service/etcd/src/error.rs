@@ -136,6 +136,7 @@ impl From<ServiceError> for Status {
             ServiceError::Unsupported | ServiceError::Cluster(ClusterRefusal::MembersLackLevel, _) => {
                 Self::NOT_CAPABLE
             }
+            ServiceError::NeedsChoice(detail) => Self::new(Code::FailedPrecondition, detail),
             ServiceError::Cluster(..) => Self::BAD_TRANSFEREE,
             ServiceError::SchemaViolation(violation) => Self::new(Code::InvalidArgument, violation),
             other => Self::new(Code::Internal, format_args!("unexpected error: {other:?}")),
@@ -165,6 +166,9 @@ impl From<Rejection> for Status {
             Rejection::RevisionCompacted { .. } => Self::COMPACTED,
             Rejection::FutureRevision { .. } => Self::FUTURE_REVISION,
             Rejection::Denied(denial) if *denial == Denial::Revoked => Self::INVALID_TOKEN,
+            Rejection::Denied(denial) if matches!(*denial, Denial::Secret { .. }) => {
+                Self::new(Code::PermissionDenied, denial)
+            }
             Rejection::Denied(_) => Self::DENIED,
             Rejection::NotValidated => Self::TOO_MANY_REQUESTS,
             Rejection::QuotaExceeded(quota) => exhausted(&quota),

@@ -83,12 +83,22 @@ pub enum ServiceError {
     /// The node is a standby, and the operation needs a leader.
     #[serde(skip)]
     Standby,
+    /// The operation would do harm unless the caller makes a choice. Only the node that received it returns this.
+    #[serde(skip)]
+    NeedsChoice(String),
 }
 
-/// On the wire, a full disk and a standby are [`ServiceError::NoLeader`] with a fixed text.
+/// On the wire, a full disk and a standby are [`ServiceError::NoLeader`] with a fixed text, and a secret is a missing right.
 impl Serialize for ServiceError {
     #[expect(clippy::wildcard_enum_match_arm, reason = "every other variant is sent as it is")]
     fn serialize<S: Serializer>(&self, serializer: S) -> std::result::Result<S::Ok, S::Error> {
+        if let Self::Rejected(rejection) = self
+            && let Rejection::Denied(denial) = &**rejection
+            && let access::Denial::Secret { subject, need } = (**denial).clone()
+        {
+            let missing = access::Denial::Missing { subject, need, allowed: Vec::new() };
+            return Self::serialize(&missing.into(), serializer);
+        }
         match self {
             Self::DiskFull => Self::serialize(&Self::no_leader(Self::DISK_FULL), serializer),
             Self::Standby => Self::serialize(&Self::no_leader(Self::STANDBY), serializer),

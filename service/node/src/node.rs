@@ -185,6 +185,7 @@ impl Node {
             tls: tls.clone(),
             peer_keys,
             readable_secrets,
+            layerings: Default::default(),
             auth,
             audit,
             denials: DenialLog::default(),

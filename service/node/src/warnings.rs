@@ -52,10 +52,10 @@ impl Service {
             );
         }
         if let Some(etcd) = &config.etcd
-            && self.raft.read(|view| view.keeps_compacted_versions_unasked(&etcd.namespace)) == Ok(true)
+            && self.raft.read(|view| view.lacks_compaction_mode(&etcd.namespace)) == Ok(true)
         {
             settings.push(format!(
-                "keeps the values that etcd clients have compacted, Secrets included, and REST can read them; choose with \
+                "refuses etcd's Compact, because REST may share the history that it would delete; choose with \
                  `holdfast config retention -n {} --etcd-compact free`, or `keep`",
                 etcd.namespace
             ));

@@ -9,6 +9,7 @@ pub(crate) fn of_error(error: &ServiceError) -> Option<&'static str> {
     Some(match error {
         ServiceError::DiskFull => "disk-full",
         ServiceError::Standby => "standby",
+        ServiceError::NeedsChoice(_) => "rollout-without-voter",
         ServiceError::SchemaNotFound(_) => "schema-not-found",
         ServiceError::InvalidSchema(_) => "invalid-schema",
         ServiceError::SchemaViolation(_) => "schema-violation",

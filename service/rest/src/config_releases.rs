@@ -214,12 +214,13 @@ pub(crate) async fn roll_out(
             deadline_ms,
             tolerance_percent,
             manual,
+            force,
             ..
         },
         body,
     ) = request::json(&context, body).await?;
     let prefix = read::prefix(prefix)?;
-    let of_start = pause_ms.or(deadline_ms).or(tolerance_percent).or(manual.then_some(0));
+    let of_start = pause_ms.or(deadline_ms).or(tolerance_percent).or((manual || force).then_some(0));
     let action = match (action, release, steps.len(), of_start) {
         (api::RolloutAction::Continue, None, 0, None) => {
             let replay = context.replay_key(namespace.as_str(), &body)?;
@@ -253,7 +254,7 @@ pub(crate) async fn roll_out(
         _ => {
             return Err(invalid_field(
                 "/action",
-                "only start takes steps, pause_ms, deadline_ms, tolerance_percent and manual, and only start and rollback take release",
+                "only start takes steps, pause_ms, deadline_ms, tolerance_percent, manual and force, and only start and rollback take release",
             ));
         }
     };
@@ -267,7 +268,15 @@ pub(crate) async fn roll_out(
         is_manual: manual,
     };
     let command = ReleaseCommand { namespace, prefix, action: ReleaseAction::Rollout(action) };
-    change(&app, &context, command, RolloutSettings { deadline_ms, options }, &body, StatusCode::OK).await
+    change(
+        &app,
+        &context,
+        command,
+        RolloutSettings { deadline_ms, options, is_forced: force },
+        &body,
+        StatusCode::OK,
+    )
+    .await
 }
 
 /// `POST …/consumers`.

@@ -100,6 +100,7 @@ impl From<ServiceError> for ApiError {
             ServiceError::Unauthenticated(detail) => unchanged(ErrorCode::Unauthenticated, &detail),
             ServiceError::NoLeader(detail) => no_leader(detail),
             ServiceError::DiskFull => no_leader(ServiceError::DISK_FULL),
+            ServiceError::NeedsChoice(detail) => unchanged(ErrorCode::RevisionMismatch, &detail),
             ServiceError::Standby => no_leader(ServiceError::STANDBY),
             ServiceError::ShuttingDown(detail) => retry_later(ErrorCode::ShuttingDown, detail),
             ServiceError::NotBootstrapped => not_bootstrapped(),

@@ -1,8 +1,8 @@
-//! Prefixes whose values the console and the CLI mask: `/v1/namespaces/{ns}/secrets`.
+//! Prefixes whose values the console and the CLI mask, and the role `viewer` cannot read: `/v1/namespaces/{ns}/secrets`.
 
 use serde::{Deserialize, Serialize};
 
-/// The prefixes of a namespace that are marked secret.
+/// The prefixes of a namespace whose values are secret: the marked ones, and those that override them in a layer of a release.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
 #[non_exhaustive]
@@ -28,5 +28,11 @@ impl SecretPrefixes {
     #[must_use]
     pub fn cover(&self, key: &str) -> bool {
         self.prefixes.iter().any(|prefix| key.starts_with(prefix))
+    }
+
+    /// Returns whether a key under a prefix can be secret.
+    #[must_use]
+    pub fn touch(&self, prefix: &str) -> bool {
+        self.cover(prefix) || self.prefixes.iter().any(|secret| secret.starts_with(prefix))
     }
 }

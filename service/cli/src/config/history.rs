@@ -17,7 +17,7 @@ use holdfast_types::limits;
 
 use crate::config::item::{GuardArg, describe_key, owner};
 use crate::config::prefix::{self, PrefixWriteArgs, Selection, SelectionArgs};
-use crate::config::{AnyKeyArg, MessageArg, value};
+use crate::config::{AnyKeyArg, MessageArg, secret};
 use crate::output;
 use crate::target::ClientTarget;
 
@@ -137,8 +137,7 @@ fn show_history(history: &AnnotatedHistory) -> Result<(), Fatal> {
             }
             ConfigVersion::Written(written) => {
                 let item = &written.item;
-                let value = item.value.as_deref().map_or_else(|| MASK.to_owned(), value::preview);
-                (item.version.to_string(), owner(item), value)
+                (item.version.to_string(), owner(item), secret::preview(item))
             }
         };
         let cells =

@@ -17,6 +17,7 @@ use holdfast_types::{ConfigKey, limits};
 use serde::Serialize;
 
 use crate::config::prefix::{self, PrefixWriteArgs, Selection, SelectionArgs};
+use crate::config::secret::{self, ShowSecrets};
 use crate::config::{AnyKeyArg, MessageArg, any_key, value};
 use crate::output::{self, Format};
 use crate::target::ClientTarget;
@@ -144,6 +145,8 @@ pub(super) struct ListArgs {
     /// Include the values
     #[arg(long)]
     values: bool,
+    #[command(flatten)]
+    secrets: ShowSecrets,
     /// List the keys as of this revision
     #[arg(long, value_name = "REV")]
     at: Option<u64>,
@@ -386,9 +389,13 @@ pub(super) async fn list_all(target: &ClientTarget, wanted: &ListQuery) -> Resul
 
 /// `holdfast config list`.
 pub(super) async fn list(args: ListArgs, target: &ClientTarget) -> Result<(), Fatal> {
-    let ListArgs { prefix, values, at } = args;
+    let ListArgs { prefix, values, secrets, at } = args;
     let query = ListQuery { prefix, values, at_revision: at, ..ListQuery::default() };
-    let list = list_all(target, &query).await?;
+    let mut list = list_all(target, &query).await?;
+    if values {
+        let masked = secrets.masked(target).await?;
+        list.items.iter_mut().filter(|item| masked.cover(&item.key)).for_each(|item| item.value = None);
+    }
     output::result(target.output, &list, |list: &ConfigList| {
         let headings = ["KEY", "REVISION", "VERSION", "TYPE", "OWNER", "VALUE"];
         let columns = if values { headings.len() } else { headings.len() - 1 };
@@ -404,7 +411,7 @@ fn row(item: &ConfigItem, columns: usize) -> Vec<String> {
         item.version.to_string(),
         item.content_type.clone(),
         owner(item),
-        value::preview(item.value.as_deref().unwrap_or_default()),
+        secret::preview(item),
     ];
     row.truncate(columns);
     row

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::config::secret::{MASK, ShowSecrets};
+use crate::config::secret::{self, MASK, ShowSecrets};
 use clap::Args;
 use holdfast_api::client::{Client, PrefixOptions};
 use holdfast_api::config::{
@@ -171,6 +171,13 @@ pub(super) async fn rollback(
     let what = format!("roll back {}", describe_prefix(target, &prefix));
     let result = result.map_err(|error| target.failed(&what, &error))?.value;
     warn_about_skipped(result.skipped);
+    if result.created + result.updated + result.deleted != 0 {
+        // The rollback is done, so a failure to read it must not fail the command.
+        match Box::pin(changed_secrets(prefix, result.revision, target)).await {
+            Ok(changes) => warn_about_secrets("changed", &changes),
+            Err(fatal) => output::warning(&format!("secret values may have changed: {}", fatal.reason)),
+        }
+    }
     output::result(target.output, &result, |&BatchResult { revision, created, updated, deleted, .. }| {
         if created + updated + deleted == 0 {
             return output::line(&format!("nothing to roll back to revision {to}"));
@@ -234,12 +241,31 @@ async fn preview_rollback(
     diff.changes.retain(|change| change.from.iter().chain(&change.to).all(is_plain));
     warn_about_skipped((differing - diff.changes.len()) as u64);
     print_diff(target, &diff)?;
+    let marked = secret::list(target).await?;
+    let changed = diff.changes.iter().map(|change| change.key.clone()).filter(|key| marked.cover(key));
+    warn_about_secrets("would change", &Vec::from_iter(changed));
     output::notice(&format!(
         "dry run at revision {}: would change {}",
         diff.from,
         keys(diff.changes.len() as u64)
     ));
     Ok(())
+}
+
+/// Returns the secret keys under a prefix that one revision has changed.
+async fn changed_secrets(prefix: String, revision: u64, target: &ClientTarget) -> Result<Vec<String>, Fatal> {
+    let marked = secret::list(target).await?;
+    if !marked.touch(&prefix) {
+        return Ok(Vec::new());
+    }
+    let diff = read_diff(prefix, revision - 1, Some(revision), ShowSecrets::default(), target).await?;
+    Ok(diff.changes.into_iter().map(|change| change.key).filter(|key| marked.cover(key)).collect())
+}
+
+fn warn_about_secrets(verb: &str, keys: &[String]) {
+    if !keys.is_empty() {
+        output::warning(&printable(&format!("the rollback {verb} secret values: {}", keys.join(", "))));
+    }
 }
 
 fn warn_about_skipped(skipped: u64) {

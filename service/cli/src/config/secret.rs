@@ -1,4 +1,6 @@
-//! `holdfast config secret`, and the masking of values in diffs and histories.
+//! `holdfast config secret`, and the masking of values in tables, diffs, histories and streams. The server says which are secret.
+
+use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use holdfast_api::config::{ConfigItem, KeyChange, SecretPrefixes};
@@ -10,6 +12,9 @@ use crate::output;
 use crate::target::ClientTarget;
 
 pub(super) use holdfast_formats::document::MASK;
+
+/// The time for which a stream waits for the secret prefixes.
+const READ_TIME: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Command {
@@ -25,7 +30,7 @@ pub(super) enum Command {
         /// Prefix that is marked
         prefix: String,
     },
-    /// List the secret prefixes
+    /// List the secret prefixes, with those that override one in a layer of a release
     #[command(after_help = "Example:\n  holdfast config secret list")]
     List,
 }
@@ -58,6 +63,11 @@ pub(super) async fn run(command: Command, target: &ClientTarget) -> Result<(), F
         output::warning(&format!(
             "no key starts with {prefix:?} yet; a mark is compared with the start of the whole key"
         ));
+    }
+    if !is_secret && list(target).await.is_ok_and(|secrets| secrets.cover(&prefix)) {
+        output::warning(
+            "its values stay secret: a shorter prefix is marked, or they override a secret in a release",
+        );
     }
     output::done(target.output, &format!("{shown} is {}marked secret", if is_secret { "" } else { "not " }))
 }
@@ -93,12 +103,12 @@ pub(super) async fn add_marks(target: &ClientTarget, marks: Vec<String>) -> Resu
     Ok(())
 }
 
-/// A flag of the commands that print diffs or histories.
-#[derive(Debug, Clone, Copy, Args)]
+/// A flag of the commands that print values among other output.
+#[derive(Debug, Clone, Copy, Default, Args)]
 pub(super) struct ShowSecrets {
-    /// Do not mask the values under secret prefixes
+    /// Do not mask secret values
     #[arg(long)]
-    show_secrets: bool,
+    pub(super) show_secrets: bool,
 }
 
 impl ShowSecrets {
@@ -108,6 +118,12 @@ impl ShowSecrets {
             return Ok(SecretPrefixes::default());
         }
         list(target).await
+    }
+
+    /// Returns a mask for the events of a watch.
+    pub(super) fn for_stream(self, target: ClientTarget) -> StreamMask {
+        let valid_until = if self.show_secrets { u64::MAX } else { 0 };
+        StreamMask { target, secrets: SecretPrefixes::default(), valid_until }
     }
 
     /// Removes both values of each change that involves a secret key.
@@ -120,4 +136,34 @@ impl ShowSecrets {
         }
         Ok(())
     }
+}
+
+/// The secret prefixes for a stream. A prefix can be marked while it runs, so they are never older than the values.
+pub(super) struct StreamMask {
+    target: ClientTarget,
+    secrets: SecretPrefixes,
+    /// The revision at which they were read.
+    valid_until: u64,
+}
+
+impl StreamMask {
+    /// Removes the secret values of a revision, or all if the prefixes cannot be read.
+    pub(super) async fn apply(&mut self, revision: u64, mut items: Vec<&mut ConfigItem>) {
+        if self.valid_until < revision && !items.is_empty() {
+            let client = self.target.client().with_deadline(READ_TIME);
+            match client.secret_prefixes(&self.target.namespace).await {
+                Ok(listed) => (self.secrets, self.valid_until) = (listed.value, listed.revision.unwrap_or(0)),
+                Err(error) => output::warning(&format!(
+                    "cannot list the secret prefixes, so all values are masked: {error}"
+                )),
+            }
+        }
+        items.retain(|item| self.valid_until < revision || self.secrets.cover(&item.key));
+        items.into_iter().for_each(|item| item.value = None);
+    }
+}
+
+/// Returns the preview of a value, which an item lacks if it is masked.
+pub(super) fn preview(item: &ConfigItem) -> String {
+    item.value.as_deref().map_or_else(|| MASK.to_owned(), super::value::preview)
 }

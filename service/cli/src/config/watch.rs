@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use clap::Args;
 use holdfast_api::client::{ClientError, Watch, WatchError, WatchItem};
+use holdfast_api::config::ConfigItem;
 use holdfast_api::duration;
 use holdfast_api::query::{Consistency, EventsQuery, Initial, WatchQuery};
 use holdfast_api::terminal::printable;
@@ -13,7 +14,7 @@ use holdfast_runtime::exit::{ExitReason, Fatal};
 use tokio::io::AsyncWriteExt;
 use tokio::process::Command;
 
-use crate::config::value::preview;
+use crate::config::secret::{ShowSecrets, preview};
 use crate::descendants::{Descendants, GRACE_DEFAULT};
 use crate::output;
 use crate::signal::StopSignal;
@@ -40,6 +41,8 @@ pub(super) struct WatchArgs {
     /// Accept a node without a leader, such as a standby
     #[arg(long)]
     stale: bool,
+    #[command(flatten)]
+    secrets: ShowSecrets,
     /// Run CMD, given after --, for each change instead of printing it
     #[arg(long, requires = "command")]
     exec: bool,
@@ -67,6 +70,7 @@ pub(super) async fn watch(args: WatchArgs, target: &ClientTarget) -> Result<Exit
         from,
         initial,
         stale,
+        secrets,
         exec: _,
         exit_on_error,
         kill_after,
@@ -90,7 +94,19 @@ pub(super) async fn watch(args: WatchArgs, target: &ClientTarget) -> Result<Exit
     };
     if command.is_empty() {
         let mut stop = StopSignal::catch()?;
-        while let Some(item) = next(&mut watch, &mut stop, target).await? {
+        let mut mask = secrets.for_stream(target.stale_if(stale));
+        while let Some(mut item) = next(&mut watch, &mut stop, target).await? {
+            match &mut item {
+                WatchItem::State(state) => mask.apply(state.revision, state.items.iter_mut().collect()).await,
+                WatchItem::Change(event) => {
+                    let written = event.changes.iter_mut().filter_map(|change| match change {
+                        Change::Put(item) => Some(item),
+                        Change::Delete(_) | Change::Expire(_) => None,
+                    });
+                    mask.apply(event.revision, written.collect()).await;
+                }
+                WatchItem::Progress(_) => {}
+            }
             print(target, item)?;
         }
         return Ok(ExitCode::SUCCESS);
@@ -173,32 +189,30 @@ fn print(target: &ClientTarget, item: WatchItem<Change>) -> Result<(), Fatal> {
     match item {
         WatchItem::State(state) if state.items.is_empty() && target.output == output::Format::Table => Ok(()),
         WatchItem::State(state) => output::event(target.output, &state, |state: &StateEvent| {
-            let lines = state
-                .items
-                .iter()
-                .map(|item| line(item.mod_revision, "state", &item.key, item.value.as_deref()));
+            let lines =
+                state.items.iter().map(|item| line(item.mod_revision, "state", &item.key, Some(item)));
             lines.collect::<Vec<_>>().join("\n")
         }),
         WatchItem::Change(event) => output::event(target.output, &event, |event: &ChangeEvent<Change>| {
             let lines = event
                 .changes
                 .iter()
-                .map(|change| line(event.revision, change.op(), change.key(), value_of(change)));
+                .map(|change| line(event.revision, change.op(), change.key(), item_of(change)));
             lines.collect::<Vec<_>>().join("\n")
         }),
         WatchItem::Progress(_) => Ok(()),
     }
 }
 
-fn value_of(change: &Change) -> Option<&[u8]> {
+const fn item_of(change: &Change) -> Option<&ConfigItem> {
     match change {
-        Change::Put(item) => item.value.as_deref(),
+        Change::Put(item) => Some(item),
         Change::Delete(_) | Change::Expire(_) => None,
     }
 }
 
-fn line(revision: u64, op: &str, key: &str, value: Option<&[u8]>) -> String {
-    let value = value.map(preview).unwrap_or_default();
+fn line(revision: u64, op: &str, key: &str, item: Option<&ConfigItem>) -> String {
+    let value = item.map(preview).unwrap_or_default();
     format!("{revision:>8}  {op:<6}  {}  {value}", printable(key)).trim_end().to_owned()
 }
 
@@ -240,7 +254,7 @@ impl ChangeHandler {
             }
             WatchItem::Change(event) => {
                 for change in &event.changes {
-                    let value = value_of(change).unwrap_or_default();
+                    let value = item_of(change).and_then(|item| item.value.as_deref()).unwrap_or_default();
                     let invocation =
                         Invocation { key: change.key(), op: change.op(), revision: event.revision, value };
                     if self.run(&invocation, stop).await? == Flow::Stopped {
@@ -307,8 +321,12 @@ mod tests {
 
     #[test]
     fn a_change_is_one_escaped_line() {
-        assert_eq!(line(812, "put", "a", Some(b"blue\n")), "     812  put     a  blue");
+        let item = |value: &[u8]| crate::config::value::new_item(String::new(), value.to_vec(), None);
+        assert_eq!(line(812, "put", "a", Some(&item(b"blue\n"))), "     812  put     a  blue");
         assert_eq!(line(812, "delete", "a", None), "     812  delete  a");
-        assert_eq!(line(812, "put", "a\u{1b}", Some(b"b\x1b")), "     812  put     a\\u{1b}  b\\u{1b}");
+        assert_eq!(
+            line(812, "put", "a\u{1b}", Some(&item(b"b\x1b"))),
+            "     812  put     a\\u{1b}  b\\u{1b}"
+        );
     }
 }

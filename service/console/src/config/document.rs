@@ -70,7 +70,7 @@ async fn read(context: &Context, mut at: Option<Revision>) -> Result<Keys> {
     loop {
         let page = PageRequest { prefix: prefix.to_owned(), after, limit: limits::PAGE_ROWS_MAX };
         let query = ListConfig { namespace: context.namespace()?, page, at, with_values: true };
-        let read = Box::pin(context.service.read(&context.caller, mode, query)).await;
+        let read = Box::pin(context.service.read_masked(&context.caller, mode, query)).await;
         context.caller.permit().end_scan();
         let read = read?;
         let revision = *at.get_or_insert(read.revision);

@@ -46,7 +46,8 @@ pub(crate) async fn open(Extension(context): WithContext) -> Result<Screen> {
         Some(key) => read_item(&context, key, None).await?,
         None => None,
     };
-    if current.is_some() && Masked::read(&context).await?.reveal_href(&context, context.get("key")).is_some()
+    if let Some(current) = &current
+        && Masked::read(&context).await?.reveal_href(&context, &current.key).is_some()
     {
         return Err(ConsoleError::invalid(
             "This value is secret. Show it on the key's page, and then edit it.",

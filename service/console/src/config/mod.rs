@@ -120,7 +120,7 @@ async fn folder(context: &Context, prefix: &str, search: &str, marks: &Marks) ->
     let masked = Masked::read(context).await?;
     let entries = found.iter().map(|(name, entry)| EntryRow {
         is_unreleased: marks.cover(name, entry.is_none()),
-        value: masked.reveal_href(context, name).is_none().then(|| {
+        value: (!masked.covers(name)).then(|| {
             value::excerpt(entry.as_ref().and_then(|entry| entry.value.as_deref()).unwrap_or_default())
         }),
         link: Link::new(
@@ -162,7 +162,7 @@ struct KeyPanel {
     item: Option<ConfigItem>,
     size: String,
     preview: value::Preview,
-    /// The URL that shows a masked value.
+    /// The URL that shows a masked value; empty if the caller may not read it.
     reveal_href: Option<String>,
     session_href: String,
     znode: Vec<(&'static str, String)>,
@@ -185,7 +185,7 @@ async fn key_panel(context: &Context, key: &ConfigKey, marks: &Marks) -> Result<
         name: visible(last_segment(key.as_str())),
         size: size(bytes.len() as u64),
         preview: value::preview(bytes),
-        reveal_href: Masked::read(context).await?.reveal_href(context, key.as_str()),
+        reveal_href: Masked::read(context).await?.reveal_href(context, key),
         session_href: session.map(|id| url("session", &[("id", id.as_str())])).unwrap_or_default(),
         may_write: context.may(Need::key(&context.namespace()?, Verb::Write, key)).await,
         is_editable: value::editable(bytes).is_some(),

@@ -5,7 +5,7 @@ use axum::Extension;
 use axum::response::{IntoResponse, Redirect, Response};
 use holdfast_core::access::{Need, Resource, Verb};
 use holdfast_core::domain::{KeyDiff, Rejection, RollbackPrefix};
-use holdfast_core::{ConfigKey, Revision};
+use holdfast_core::{ConfigKey, Revision, limits};
 use holdfast_node::service::{DiffPrefix, GetPrefixHistory, PageRequest, ServiceError, WriteOptions};
 
 use super::history::VersionRow;
@@ -16,6 +16,7 @@ use crate::context::{Context, PAGE_ROWS, WithContext};
 use crate::error::{ConsoleError, Result};
 use crate::format::{Link, ago, pager};
 use crate::frame::Screen;
+use crate::rollouts::changes::is_owned;
 
 /// Keys on one page of a diff.
 const DIFF_KEYS: usize = 10;
@@ -39,6 +40,8 @@ struct ChangePage {
     changes: Vec<(Link, Option<Diff>)>,
     /// The revision from which a rollback starts.
     base: Option<Revision>,
+    /// The secret keys that a rollback changes, on all pages.
+    secret_keys: Vec<String>,
     pager: Vec<Link>,
 }
 
@@ -131,9 +134,9 @@ async fn changes(context: &Context, base: Option<Revision>) -> Result<Screen> {
     let found =
         context.read(DiffPrefix { namespace: context.namespace()?, page, from, to: Some(to) }).await?;
     let mut changes = Vec::new();
-    for KeyDiff { key, from, to } in found.items {
-        let is_skipped = base.is_some()
-            && from.iter().chain(&to).any(|item| item.session.is_some() || !item.managed_by.is_empty());
+    for change in found.items {
+        let is_skipped = base.is_some() && is_owned(&change);
+        let KeyDiff { key, from, to } = change;
         let diff = if is_skipped {
             None
         } else {
@@ -161,7 +164,36 @@ async fn changes(context: &Context, base: Option<Revision>) -> Result<Screen> {
         folder: folder(prefix, context.url("prefix-history", &[("prefix", prefix)])),
         changes,
         base,
+        secret_keys: if base.is_some() {
+            changed_secrets(context, &masked, from, to).await?
+        } else {
+            Vec::new()
+        },
         pager,
     };
     Ok(Screen::new(&page.heading, &page))
+}
+
+/// Returns the secret keys that a rollback of the prefix changes.
+async fn changed_secrets(
+    context: &Context,
+    masked: &Masked,
+    from: Revision,
+    to: Revision,
+) -> Result<Vec<String>> {
+    let prefix = context.prefix()?;
+    let mut keys = Vec::new();
+    let mut after = None;
+    while masked.touches(prefix) {
+        let page = PageRequest { prefix: prefix.to_owned(), after, limit: limits::PAGE_ROWS_MAX };
+        let found =
+            context.read(DiffPrefix { namespace: context.namespace()?, page, from, to: Some(to) }).await?;
+        let changed = found.items.iter().filter(|it| !is_owned(it) && masked.covers(it.key.as_str()));
+        keys.extend(changed.map(|it| visible(it.key.as_str())));
+        after = found.next;
+        if after.is_none() {
+            break;
+        }
+    }
+    Ok(keys)
 }

@@ -72,7 +72,7 @@ struct DiffRow {
 #[template(path = "diff.html")]
 pub(crate) struct Diff {
     rows: Vec<DiffRow>,
-    /// The URL that shows a masked diff.
+    /// The URL that shows a masked diff; empty if the caller may not read it.
     reveal_href: Option<String>,
 }
 
@@ -102,8 +102,21 @@ impl Diff {
         Self::of(context, Some((old.as_bytes(), "")), Some((new.as_bytes(), ""))).await
     }
 
+    /// Compares two values, unless there is a URL that reveals them.
+    pub(crate) async fn unless_masked(
+        context: &Context,
+        old: Contents<'_>,
+        new: Contents<'_>,
+        reveal_href: Option<String>,
+    ) -> Result<Self> {
+        match reveal_href {
+            Some(href) => Ok(Self::masked(old, new, href)),
+            None => Self::of(context, old, new).await,
+        }
+    }
+
     /// Tells only the kind of a change.
-    pub(crate) fn masked(old: Contents<'_>, new: Contents<'_>, reveal_href: String) -> Self {
+    fn masked(old: Contents<'_>, new: Contents<'_>, reveal_href: String) -> Self {
         let text = match (old, new) {
             _ if old == new => "No differences",
             (None, _) => "The key is created",

@@ -9,7 +9,7 @@ use holdfast_formats::document::DocumentDiff;
 use holdfast_node::service::{ConfigState, Revised, merge_layers};
 
 use super::unreleased::SEPARATOR;
-use crate::config::secret::Masked;
+use crate::config::secret::{Masked, reveal_href};
 use crate::config::value::{Diff, EDITED_BYTES_MAX, contents};
 use crate::config::{href, visible};
 use crate::context::Context;
@@ -51,7 +51,7 @@ pub(super) fn of_layers(status: &ReleaseStatus, from: Option<&str>, to: &[String
 }
 
 /// Returns whether a session or a manager decides about a key.
-pub(super) fn is_owned(change: &KeyDiff) -> bool {
+pub(crate) fn is_owned(change: &KeyDiff) -> bool {
     change.from.iter().chain(&change.to).any(|item| item.session.is_some() || !item.managed_by.is_empty())
 }
 
@@ -116,7 +116,7 @@ pub(super) async fn describe(
         let old = contents(from.as_ref());
         let new = contents(to.as_ref());
         let diff = if sides.iter().any(|side| overrides_secret(side, key.as_str())) {
-            Some(Diff::masked(old, new, Masked::href(context)))
+            Some(Diff::unless_masked(context, old, new, reveal_href(context, key)).await?)
         } else if shown.contains(key.as_str()) {
             None
         } else {

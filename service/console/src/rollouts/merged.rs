@@ -56,7 +56,7 @@ pub(crate) async fn show(Extension(context): WithContext) -> Result<Screen> {
         let layer = item.key.strip_suffix(name).unwrap_or_default();
         let others =
             layers.iter().filter(|other| *other != layer && keys.contains(&format!("{other}{name}")));
-        let is_shown = merged.origins(name).all(|key| masked.reveal_href(&context, key).is_none());
+        let is_shown = merged.origins(name).all(|key| !masked.covers(key));
         MergedRow {
             link: Link::new(&visible(name), href(&context, &item.key, false), false),
             value: is_shown.then(|| value::excerpt(item.value.as_deref().unwrap_or_default())),

@@ -1,6 +1,6 @@
 //! Releases: their list, and for one prefix its rollout, consumers and history.
 
-mod changes;
+pub(crate) mod changes;
 pub(crate) mod merged;
 pub(crate) mod publish;
 pub(crate) mod unreleased;

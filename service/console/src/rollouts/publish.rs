@@ -93,7 +93,8 @@ pub(crate) async fn submit(Extension(context): WithContext) -> Result<Redirect> 
         tolerance_percent: tolerance(&context)?,
         is_manual: !context.get("manual").is_empty(),
     };
-    super::change(&context, ReleaseAction::Rollout(action), RolloutSettings { deadline_ms, options }).await?;
+    let settings = RolloutSettings { deadline_ms, options, is_forced: !context.get("force").is_empty() };
+    super::change(&context, ReleaseAction::Rollout(action), settings).await?;
     Ok(Redirect::to(&super::href(&context, &status.prefix)))
 }
 

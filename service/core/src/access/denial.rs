@@ -53,6 +53,11 @@ pub enum Denial {
         /// The first missing right.
         need: Need,
     },
+    /// Only the role `viewer` grants the right, and the value is secret. Apply never returns it, and it has no encoding, so it
+    /// must stay the last variant.
+    #[serde(skip)]
+    #[error("{subject} lacks {need}: the value is secret, and the role viewer reads no secret values")]
+    Secret { subject: Subject, need: Need },
 }
 
 fn allowed_clause(allowed: &[NamePattern]) -> String {
@@ -75,7 +80,7 @@ impl Denial {
     #[must_use]
     pub const fn need(&self) -> Option<&Need> {
         match self {
-            Self::Missing { need, .. } | Self::Renewal { need, .. } => Some(need),
+            Self::Missing { need, .. } | Self::Renewal { need, .. } | Self::Secret { need, .. } => Some(need),
             Self::Anonymous | Self::Revoked | Self::NotOwner { .. } | Self::ClaimTaken { .. } => None,
         }
     }
@@ -87,7 +92,8 @@ impl Denial {
             Self::Missing { subject, .. }
             | Self::NotOwner { subject, .. }
             | Self::ClaimTaken { subject }
-            | Self::Renewal { subject, .. } => Some(subject),
+            | Self::Renewal { subject, .. }
+            | Self::Secret { subject, .. } => Some(subject),
             Self::Anonymous | Self::Revoked => None,
         }
     }

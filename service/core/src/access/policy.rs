@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use crate::access::denial::ensure;
 use crate::access::record::{check_size, size_of};
-use crate::access::right::{ADMIN, BACKUP, MONITOR, OWNER};
+use crate::access::right::{ADMIN, BACKUP, MONITOR, OWNER, USER, VIEWER};
 use crate::access::{
     Actor, Checked, Denial, InvalidAccess, Issuer, KeySet, KeySource, Kind, NamePattern, Need, Principal,
     Quota, Record, Requester, Resource, Rule, Spec, StoredRecord, Subject, SubjectPattern, Token,
@@ -64,11 +64,9 @@ impl<'a> Grant<'a> {
             || match need {
                 Need::Rule { namespace, rule: Rule { verb, resource, name } } => {
                     let rules = self.rules_in(namespace);
-                    let verb = if matches!(verb, Verb::Publish | Verb::Report) && self.role == OWNER {
-                        Verb::Write
-                    } else {
-                        *verb
-                    };
+                    let is_implied =
+                        matches!((verb, self.role), (Verb::Publish, OWNER) | (Verb::Report, OWNER | USER));
+                    let verb = if is_implied { Verb::Write } else { *verb };
                     rules.iter().any(|rule| rule.allows(verb, *resource) && rule.name.covers(name))
                 }
                 Need::AnyLock { namespace, verb } => {
@@ -182,22 +180,25 @@ impl Policy {
         })
     }
 
-    /// Returns the verb that a consumer of the releases of a prefix needs: `read`, until a binding gives `report` there.
+    /// Returns whether the role `viewer` is what lets the requester read some keys of a namespace. Only then can it have the
+    /// right to a key and not to its secret value.
     #[must_use]
-    pub fn consumer_verb(&self, namespace: &NamespaceName, prefix: &str) -> Verb {
-        let wanted = NamePattern::Prefix(prefix.to_owned());
-        let reports = |rule: &Rule| rule.verb == Verb::Report && rule.name.covers(&wanted);
-        let is_bound = |role: &str| {
-            self.records(Kind::Binding).any(|stored| {
-                matches!(&stored.record.spec, Spec::Binding(binding)
-                    if binding.role == role && binding.namespace.as_ref().is_none_or(|own| own == namespace))
-            })
-        };
-        let is_restricted = self.records(Kind::Role).any(|StoredRecord { record, .. }| {
-            matches!(&record.spec, Spec::Role(role) if role.rules.iter().any(reports))
-                && is_bound(record.name.as_str())
-        });
-        if is_restricted { Verb::Report } else { Verb::Read }
+    pub fn is_viewer(&self, requester: &Requester, namespace: &NamespaceName) -> bool {
+        let mut grants = requester.principal().into_iter().flat_map(|principal| self.grants(principal));
+        grants.any(|grant| grant.role == VIEWER && !grant.rules_in(namespace).is_empty())
+            && self.check_secret(requester, Need::prefix(namespace, Verb::Read, Resource::Keys, "")).is_err()
+    }
+
+    /// Checks the right to read keys whose values are secret, which every role grants but `viewer`.
+    ///
+    /// # Errors
+    /// [`Denial::Secret`] if no other role satisfies `need`.
+    pub fn check_secret(&self, requester: &Requester, need: Need) -> Checked {
+        let Some(principal) = requester.principal() else { return Ok(()) };
+        if self.grants(principal).any(|grant| grant.role != VIEWER && grant.satisfies(&need)) {
+            return Ok(());
+        }
+        Err(Denial::Secret { subject: principal.subject.clone(), need })
     }
 
     /// Checks the requester's credential. Returns its principal, or `None` for the admin token.

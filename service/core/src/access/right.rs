@@ -71,7 +71,7 @@ word_enum!(
         Break = "break",
         /// Create and roll out releases of keys. It includes only `read`.
         Publish = "publish",
-        /// Take part in rollouts as a consumer, where any role has this verb. It includes only `read`.
+        /// Count in rollouts as a consumer, and reject releases. It includes only `read`.
         Report = "report",
     }
 );
@@ -184,6 +184,8 @@ impl fmt::Display for Rule {
     }
 }
 
+pub(super) const VIEWER: &str = "viewer";
+pub(super) const USER: &str = "user";
 pub(super) const OWNER: &str = "owner";
 pub(super) const MONITOR: &str = "monitor";
 pub(super) const BACKUP: &str = "backup";
@@ -202,12 +204,12 @@ const fn everything(keys: Verb, locks: Verb) -> [Rule; 3] {
 /// Returns the rules of a built-in role. The roles for the whole cluster have none.
 #[must_use]
 pub fn built_in_rules(role: &str) -> Option<&'static [Rule]> {
-    static VIEWER: [Rule; 3] = everything(Verb::Read, Verb::Read);
-    static USER: [Rule; 3] = everything(Verb::Write, Verb::Acquire);
+    static VIEWER_RULES: [Rule; 3] = everything(Verb::Read, Verb::Read);
+    static USER_RULES: [Rule; 3] = everything(Verb::Write, Verb::Acquire);
     static OWNER_RULES: [Rule; 3] = everything(Verb::Write, Verb::Break);
     match role {
-        "viewer" => Some(&VIEWER),
-        "user" => Some(&USER),
+        VIEWER => Some(&VIEWER_RULES),
+        USER => Some(&USER_RULES),
         OWNER => Some(&OWNER_RULES),
         MONITOR | BACKUP | ADMIN => Some(&[]),
         _ => None,

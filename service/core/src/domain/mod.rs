@@ -60,10 +60,10 @@ pub use etcd::{
 };
 pub use event::{Change, Event};
 pub use history::{
-    Author, Cohort, Compactor, DueVersions, Erase, EraseCursor, Erased, HistoryCommand, NewRelease, Release,
-    ReleaseAction, ReleaseCommand, ReleaseRejection, Releases, Retention, RetentionRules, Rollout,
-    RolloutAction, RolloutEvent, RolloutEventKind, RolloutOptions, RolloutProgress, RolloutStep, Trim,
-    Withdrawal,
+    Author, Cohort, Compactor, DueVersions, Erase, EraseCursor, Erased, HistoryCommand, Layerings,
+    NewRelease, Release, ReleaseAction, ReleaseCommand, ReleaseRejection, Releases, Retention,
+    RetentionRules, Rollout, RolloutAction, RolloutEvent, RolloutEventKind, RolloutOptions, RolloutProgress,
+    RolloutStep, Secrets, Trim, Withdrawal,
 };
 pub use key_write::{KEY_ROWS_MAX, WriteCost};
 pub use keys::note::ChangeNote;

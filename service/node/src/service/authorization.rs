@@ -2,7 +2,7 @@
 //!
 //! | Request | Check on this node | Final decision |
 //! |---|---|---|
-//! | Write | Before it is forwarded | When its entry is applied |
+//! | Write | Before it is forwarded | When its entry is applied; for znodes and secrets, before it is proposed |
 //! | Read | | On the state that it reads |
 //! | Renewal | | On the leader |
 //! | Watch | When it is opened | Before each frame |
@@ -104,7 +104,7 @@ impl Service {
         let requester = caller.requester();
         let is_privileged =
             matches!(request, AccessRequest::Privileged { .. } | AccessRequest::Write(Command::Access(_)))
-                || (self.config.protect_history && request.deletes_history());
+                || request.deletes_history();
         match (&requester.actor, requester.is_enforced, is_privileged) {
             (Actor::AdminToken, ..) => return Ok(()),
             (Actor::Anonymous, false, true) => {
@@ -132,7 +132,7 @@ impl Service {
         requester: &Requester,
         request: &AccessRequest<'_>,
     ) -> Result<std::result::Result<(), Denial>> {
-        Ok(self.raft.read(|view| request.check(view, &self.policy(), requester))?)
+        Ok(self.raft.read(|view| self.check_request(view, &self.policy(), requester, request))?)
     }
 
     /// Repeats the check of a privileged operation on the leader, whose admin tokens may differ from the other node's.
@@ -171,7 +171,7 @@ impl Service {
         }
         let reason = self.raft.read(|view| {
             let policy = self.policy();
-            Ok(match (request.check(view, &policy, requester)?, request) {
+            Ok(match (self.check_request(view, &policy, requester, request)?, request) {
                 (Err(denial), _) => {
                     Some(caller.authenticated.ignored.clone().unwrap_or_else(|| denial.to_string()))
                 }
@@ -183,9 +183,14 @@ impl Service {
         });
         // If the state cannot be read, the request itself fails.
         if let Ok(Some(reason)) = reason {
-            self.audit.record(request.action().1, &event(caller, request), Outcome::WouldDeny(&reason));
-            self.denials.record(&caller.authenticated, reason);
+            self.report_denial(caller, request, reason);
         }
+    }
+
+    /// Records what the policy would deny if it were enforced.
+    pub(super) fn report_denial(&self, caller: &Caller, request: &AccessRequest<'_>, reason: String) {
+        self.audit.record(request.action().1, &event(caller, request), Outcome::WouldDeny(&reason));
+        self.denials.record(&caller.authenticated, reason);
     }
 
     fn record_error(&self, caller: &Caller, request: &AccessRequest<'_>, error: &ServiceError) {

@@ -19,6 +19,7 @@ use crate::service::forward::{Lane, Operation};
 use crate::service::read::StateAt;
 use crate::service::request::AccessRequest;
 use crate::service::route::Effect;
+use crate::service::secrets::{ValueVisitor, visit_entries};
 use crate::service::{Caller, LockInfo, PageRequest, Query, Result, Revised, Service};
 
 /// A live session, without its claims.
@@ -281,6 +282,7 @@ pub struct BrowseConfig {
 
 impl Query for BrowseConfig {
     type Output = Page<(String, Option<ConfigEntry>), String>;
+    const HAS_VALUES: bool = true;
     const IS_SCAN: bool = true;
 
     fn request(&self) -> AccessRequest<'_> {
@@ -293,7 +295,8 @@ impl Query for BrowseConfig {
         let names = if search.is_empty() {
             state.view.config_folder(namespace, prefix, after.as_deref(), *limit)?
         } else {
-            state.view.config_search(namespace, prefix, search, after.as_deref(), *limit)?
+            let secrets = state.service.secrets(state.view, namespace)?;
+            state.view.config_search(namespace, prefix, search, &secrets, after.as_deref(), *limit)?
         };
         let mut items = Vec::new();
         for name in names.items {
@@ -307,6 +310,10 @@ impl Query for BrowseConfig {
             items.push((name, entry));
         }
         Ok(Page { items, next: names.next })
+    }
+
+    fn visit_values(&self, result: &mut Self::Output, visit: &mut ValueVisitor<'_>) {
+        visit_entries(result.items.iter_mut().filter_map(|(_, entry)| entry.as_mut()), visit);
     }
 }
 

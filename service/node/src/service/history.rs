@@ -6,7 +6,6 @@ use holdfast_core::NamespaceName;
 use holdfast_core::domain::{
     Command, DueVersions, Erase, EraseCursor, Erased, HistoryCommand, Retention, RetentionRules, Success,
 };
-use holdfast_core::{Revision, domain::ReplayKey};
 use holdfast_raft::Pacer;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
@@ -75,19 +74,6 @@ impl Service {
         let found = caller.permit.scan(move || this.read_state(None, read)).await;
         caller.permit.end_scan();
         found?
-    }
-
-    /// Marks a prefix as secret, or removes the mark.
-    pub async fn mark_secret(
-        &self,
-        caller: &Caller,
-        namespace: NamespaceName,
-        prefix: String,
-        is_secret: bool,
-        replay: Option<ReplayKey>,
-    ) -> Result<Revision> {
-        let command = Command::History(HistoryCommand::MarkSecret { namespace, prefix, is_secret });
-        Ok(self.write(caller, Propose::new(command, replay)).await?.revision)
     }
 
     /// Rejects an erasure that would leave a value in a release.
@@ -217,27 +203,5 @@ impl Query for GetRetention {
     fn run(&self, state: &StateAt<'_>) -> Result<RetentionRules> {
         self.0.iter().try_for_each(|namespace| state.check_namespace(namespace))?;
         Ok(state.view.retention(self.0.as_ref())?)
-    }
-}
-
-/// Lists the secret prefixes of a namespace that apply to a key that the reader may read.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct ListSecretPrefixes(pub NamespaceName);
-
-impl Query for ListSecretPrefixes {
-    type Output = Vec<String>;
-
-    fn request(&self) -> AccessRequest<'_> {
-        AccessRequest::Namespace(&self.0)
-    }
-
-    fn run(&self, state: &StateAt<'_>) -> Result<Vec<String>> {
-        state.check_namespace(&self.0)?;
-        let is_shown = |prefix: &String| {
-            state
-                .restricted_reader()
-                .is_none_or(|(policy, reader)| policy.may_read_under(reader, &self.0, prefix))
-        };
-        Ok(state.view.secret_prefixes(&self.0)?.into_iter().filter(is_shown).collect())
     }
 }

@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::service::read::StateAt;
 use crate::service::request::AccessRequest;
+use crate::service::secrets::{ValueVisitor, visit_entries, visit_items};
 use crate::service::write::Propose;
 use crate::service::{Caller, PageRequest, Query, Result, Revised, Service, ServiceError};
 
@@ -100,11 +101,33 @@ impl Service {
         // Once it is applied, its response cannot be rejected.
         let bytes = |ops| self.bytes_of_gets(caller, &txn.namespace, ops);
         caller.permit.reserve_response(bytes(&txn.success)?.max(bytes(&txn.failure)?)).await?;
-        let Revised { value, revision } = self.write(caller, options.propose(Command::Txn(txn))).await?;
+        let write = options.propose(Command::Txn(txn));
+        let audited = self.authorize(caller, AccessRequest::Write(&write.command)).await?;
+        let written = async {
+            let written = self.on_leader(caller, &write).await?;
+            if let Command::Txn(txn) = write.command.inner()
+                && self.is_guarded(caller.requester(), &txn.namespace)
+            {
+                Box::pin(self.check_applied_txn(caller, txn, &written)).await?;
+            }
+            Ok(written)
+        };
+        let Revised { value, revision } = audited.finish(written.await)?;
         let Success::Txn { succeeded, revision: written_at, results } = value else {
             return Err(ServiceError::unexpected(&value));
         };
         Ok(Revised { value: TxnOutcome { succeeded, written_at, results }, revision })
+    }
+
+    /// Checks the transaction of a viewer again, because a key may have become secret just before it was applied.
+    async fn check_applied_txn(&self, caller: &Caller, txn: &Txn, applied: &Revised<Success>) -> Result<()> {
+        let checked = self.reach(applied.revision).await.and_then(|()| {
+            self.check_values(caller.requester(), &txn.namespace, |guard| guard.check_txn(txn))
+        });
+        if checked.is_err() && matches!(applied.value, Success::Txn { revision: Some(_), .. }) {
+            return Err(ServiceError::unknown("the write was applied, but its result cannot be read", false));
+        }
+        checked
     }
 
     /// Estimates the values that operations will return. Writes in flight may enlarge them first.
@@ -159,6 +182,7 @@ pub struct GetConfig {
 
 impl Query for GetConfig {
     type Output = ConfigItem;
+    const HAS_VALUES: bool = true;
 
     fn request(&self) -> AccessRequest<'_> {
         AccessRequest::Key(&self.namespace, &self.key)
@@ -172,6 +196,10 @@ impl Query for GetConfig {
             Some(at) => item_at(state, namespace, key, *at)?,
         };
         item.ok_or_else(|| ServiceError::KeyNotFound(format!("the key {key} does not exist")))
+    }
+
+    fn visit_values(&self, result: &mut Self::Output, visit: &mut ValueVisitor<'_>) {
+        visit_items([result], visit);
     }
 }
 
@@ -188,6 +216,7 @@ pub struct ListConfig {
 
 impl Query for ListConfig {
     type Output = Page<ConfigEntry, ConfigKey>;
+    const HAS_VALUES: bool = true;
     const IS_SCAN: bool = true;
 
     fn request(&self) -> AccessRequest<'_> {
@@ -210,6 +239,10 @@ impl Query for ListConfig {
             at: Some(at),
             with_values,
         })?)
+    }
+
+    fn visit_values(&self, result: &mut Self::Output, visit: &mut ValueVisitor<'_>) {
+        visit_entries(&mut result.items, visit);
     }
 }
 
@@ -236,6 +269,7 @@ pub struct KeyHistory {
 
 impl Query for GetHistory {
     type Output = KeyHistory;
+    const HAS_VALUES: bool = true;
     const IS_SCAN: bool = true;
 
     fn request(&self) -> AccessRequest<'_> {
@@ -259,6 +293,14 @@ impl Query for GetHistory {
         }
         Ok(KeyHistory { history, notes })
     }
+
+    fn visit_values(&self, result: &mut Self::Output, visit: &mut ValueVisitor<'_>) {
+        for version in &mut result.history.versions {
+            if let ConfigVersionView::Put { item, .. } = version {
+                visit_items([item], visit);
+            }
+        }
+    }
 }
 
 /// Reads the values of a key at two revisions, for a diff. A value is `None` if the key did not exist then.
@@ -275,6 +317,7 @@ pub struct ConfigVersions {
 
 impl Query for ConfigVersions {
     type Output = [Option<Bytes>; 2];
+    const HAS_VALUES: bool = true;
     const IS_SCAN: bool = true;
 
     fn request(&self) -> AccessRequest<'_> {
@@ -290,6 +333,12 @@ impl Query for ConfigVersions {
                 Err(ServiceError::KeyNotFound(format!("the key {key} did not exist at either revision")))
             }
             values => Ok(values),
+        }
+    }
+
+    fn visit_values(&self, result: &mut Self::Output, visit: &mut ValueVisitor<'_>) {
+        for (value, at) in result.iter_mut().zip([self.from, self.to.unwrap_or(Revision::MAX)]) {
+            value.iter_mut().for_each(|value| visit(&self.key, at, value));
         }
     }
 }

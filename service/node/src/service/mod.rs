@@ -30,12 +30,14 @@ mod operating;
 mod policy;
 mod prefix;
 mod private_ids;
+mod protections;
 mod read;
 mod report;
 mod request;
 mod revocation;
 mod route;
 mod schema;
+mod secrets;
 #[cfg(test)]
 mod service_test;
 mod sessions;
@@ -80,7 +82,7 @@ pub use self::config_releases::{
 };
 pub use self::etcd::{EtcdMember, EtcdStatus, GetLease, LeaseInfo, ListEtcdLocks, ListLeases, WatchSlot};
 pub(crate) use self::forward::Forwarder;
-pub use self::history::{GetRetention, ListSecretPrefixes};
+pub use self::history::GetRetention;
 pub use self::holds::hold_view;
 pub use self::kv::{
     ConfigVersions, GetConfig, GetHistory, KeyHistory, KeyWrite, ListConfig, TxnOutcome, WriteOptions,
@@ -96,6 +98,7 @@ pub use self::report::{Report, ReportRow};
 pub use self::revocation::record_time_now_ms;
 use self::schema::ValidatorPool;
 pub use self::schema::{GetSchema, ListSchemas, SchemaBound, Violation, run_schema_worker};
+pub use self::secrets::{ListSecretPrefixes, ValueVisitor};
 pub use self::sessions::{GetSession, ListSessions, SessionInfo};
 pub(crate) use self::succession::{successor_view, view_of_predecessor};
 pub use self::watch::{InitialState, OpenWatch, WatchFrom};
@@ -151,6 +154,7 @@ pub struct Service {
     pub(crate) peer_keys: Option<Secret<KeyRing>>,
     /// The flags whose secret files every user can read.
     pub(crate) readable_secrets: parking_lot::Mutex<Vec<&'static str>>,
+    pub(crate) layerings: secrets::LayeringCache,
     pub(crate) auth: Authenticator,
     pub(crate) audit: Audit,
     pub(crate) denials: DenialLog,

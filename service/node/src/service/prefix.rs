@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::service::read::StateAt;
 use crate::service::request::AccessRequest;
+use crate::service::secrets::{ValueVisitor, visit_diffs};
 use crate::service::{Caller, PageRequest, Query, Result, Revised, Service, ServiceError, WriteOptions};
 
 impl Service {
@@ -83,6 +84,7 @@ pub struct DiffPrefix {
 
 impl Query for DiffPrefix {
     type Output = Page<KeyDiff, ConfigKey>;
+    const HAS_VALUES: bool = true;
     const IS_SCAN: bool = true;
 
     fn request(&self) -> AccessRequest<'_> {
@@ -98,5 +100,9 @@ impl Query for DiffPrefix {
             state.view.check_complete_under(namespace, prefix, at)??;
         }
         Ok(state.view.config_diff(namespace, prefix, revisions, after.as_ref(), *limit)?)
+    }
+
+    fn visit_values(&self, result: &mut Self::Output, visit: &mut ValueVisitor<'_>) {
+        visit_diffs(&mut result.items, visit);
     }
 }

@@ -24,7 +24,7 @@ use crate::meter::{Meter, Metered};
 use crate::service::forward::{Lane, Operation, Tagged};
 use crate::service::request::AccessRequest;
 use crate::service::route::{Effect, Executor};
-use crate::service::{Caller, LockInfo, Result, Revised, Service, ServiceError};
+use crate::service::{Caller, LockInfo, Result, Revised, Service, ServiceError, ValueVisitor};
 
 /// How long a node waits to apply the read index before it lets the leader execute the read.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(50);
@@ -73,7 +73,7 @@ impl StateAt<'_> {
             return read(self);
         }
         let policy = self.service.policy();
-        request.check(self.view, &policy, requester)??;
+        self.service.check_request(self.view, &policy, requester, request)??;
         read(&StateAt { reader: Some((&policy, requester)), ..*self })
     }
 
@@ -102,6 +102,8 @@ pub trait Query: Tagged + Clone + 'static {
     const READ_BYTES_MAX: usize = usize::MAX;
     /// Whether its result has the remaining time of a session.
     const NEEDS_DEADLINES: bool = false;
+    /// Whether its result can have config values, which [`Self::visit_values`] must then visit.
+    const HAS_VALUES: bool = false;
 
     /// Returns whether it is a scan in the present state of a node.
     fn is_scan(&self, _node: &Service) -> bool {
@@ -116,6 +118,9 @@ pub trait Query: Tagged + Clone + 'static {
     /// # Errors
     /// The subject does not exist, or the state cannot be read.
     fn run(&self, state: &StateAt<'_>) -> Result<Self::Output>;
+
+    /// Visits the config values in a result, so that secret ones can be kept from a viewer.
+    fn visit_values(&self, _result: &mut Self::Output, _visit: &mut ValueVisitor<'_>) {}
 
     /// Returns the locks in a result, which lack their holds if the leader has sent them.
     fn locks(_result: &mut Self::Output) -> Vec<&mut LockInfo> {
@@ -151,7 +156,7 @@ pub(super) struct ReadIndex;
 #[derive(Serialize, Deserialize)]
 pub(super) struct LogPosition {
     index: u64,
-    revision: Revision,
+    pub(super) revision: Revision,
     /// The leader's reading of the replicated clock.
     now: LogTime,
 }
@@ -241,7 +246,7 @@ impl Service {
     ) -> BoxFuture<'a, Result<Revised<Q::Output>>> {
         Box::pin(async move {
             let audited = self.begin(caller, query.request());
-            audited.finish(match mode {
+            let mut result = match mode {
                 ReadMode::Linearizable => {
                     self.route(caller, Effect::ReadOnly, |executor| {
                         self.read_linearizable(caller, executor, &query)
@@ -250,8 +255,25 @@ impl Service {
                 }
                 ReadMode::AtLeast(revision) => Box::pin(self.read_at_least(caller, revision, &query)).await,
                 ReadMode::Stale => self.read_local(caller, None, &query).await,
-            })
+            };
+            if let Ok(read) = &mut result {
+                self.report_secret_values(caller, &query, &mut read.value);
+            }
+            audited.finish(result)
         })
+    }
+
+    /// In mode `permissive`, records a result that a viewer would not get.
+    fn report_secret_values<Q: Query>(&self, caller: &Caller, query: &Q, result: &mut Q::Output) {
+        let requester = caller.requester();
+        if Q::HAS_VALUES
+            && !requester.is_enforced
+            && self.config.access_mode.is_secure()
+            && let Ok(Revised { value: Err(denial), .. }) =
+                self.read_state(None, |state| state.check_values(requester, query, result))
+        {
+            self.report_denial(caller, &query.request(), denial.to_string());
+        }
     }
 
     async fn read_at_least<Q: Query>(
@@ -294,6 +316,12 @@ impl Service {
             caller.permit.begin_scan().await?;
         }
         let mut read = self.call(caller, executor, query).await.inspect_err(|_| caller.permit.end_scan())?;
+        // A leader of the previous release returns secret values to a viewer.
+        if let Some(namespace) = query.request().keys_namespace().filter(|_| Q::HAS_VALUES) {
+            self.check_values(caller.requester(), namespace, |guard| {
+                guard.check_result(query, &mut read.value)
+            })?;
+        }
         Box::pin(self.fetch_holds(caller, executor, Q::locks(&mut read.value))).await?;
         Ok(read)
     }
@@ -355,8 +383,13 @@ impl Service {
         query: &Q,
     ) -> Option<Result<Revised<Q::Output>>> {
         let request = query.request();
-        let result = self
-            .read_metered(meter, now, |state| state.read_as(requester, &request, |state| query.run(state)));
+        let result = self.read_metered(meter, now, |state| {
+            let mut result = state.read_as(requester, &request, |state| query.run(state))?;
+            if requester.is_enforced {
+                state.check_values(requester, query, &mut result)??;
+            }
+            Ok(result)
+        });
         // A query that ran out of budget has not read everything, so its result is discarded even if it is an error.
         (!meter.is_exceeded()).then_some(result)
     }

@@ -34,8 +34,8 @@ pub enum AccessRequest<'a> {
     Key(&'a NamespaceName, &'a ConfigKey),
     /// A list of the keys or locks with a prefix.
     Prefix(&'a NamespaceName, Resource, &'a str),
-    /// A report of a consumer that follows the releases of a prefix.
-    Report(&'a NamespaceName, &'a str),
+    /// A read by a ZooKeeper client, which the ACLs restrict further.
+    Tree(&'a NamespaceName),
     /// A read of a lock or an election.
     Lock(&'a LockRef),
     /// A read of a claim or a lock set.
@@ -65,7 +65,7 @@ impl AccessRequest<'_> {
         Self::Privileged { need: Need::Admin, action, resource: resource.into() }
     }
 
-    /// Decides the request on one state, whether or not the policy is enforced.
+    /// Decides the request by the policy and the owners of sessions. [`Service::check_request`](super::Service::check_request) adds the rest.
     pub(super) fn check(
         &self,
         view: &View<'_, impl Tables>,
@@ -87,12 +87,7 @@ impl AccessRequest<'_> {
             Self::Prefix(namespace, resource, prefix) => {
                 needs(&[Need::prefix(namespace, Verb::Read, *resource, prefix)])
             }
-            Self::Report(namespace, prefix) => needs(&[Need::prefix(
-                namespace,
-                policy.consumer_verb(namespace, prefix),
-                Resource::Keys,
-                prefix,
-            )]),
+            Self::Tree(namespace) => needs(&[Need::prefix(namespace, Verb::Read, Resource::Keys, "")]),
             Self::Watch(Subject::Config { namespace, prefixes }) => {
                 if let Some(key) = prefixes.exact_key() {
                     return needs(&[Need::key(namespace, Verb::Read, key)]);
@@ -109,7 +104,36 @@ impl AccessRequest<'_> {
         }
     }
 
-    /// Returns whether it can delete past values at once, or shorten their retention.
+    /// Returns the namespace whose keys it reads or writes, unless it does so on ZooKeeper's port.
+    pub(super) fn keys_namespace(&self) -> Option<&NamespaceName> {
+        match self {
+            Self::Write(command) => {
+                if let Command::History(HistoryCommand::Release(ReleaseCommand { namespace, .. }))
+                | Command::Etcd(EtcdCommand::Compact { namespace, .. }) = command.inner()
+                {
+                    return Some(namespace);
+                }
+                command.written_namespace()
+            }
+            Self::Key(namespace, _) | Self::EtcdRead(namespace, _) => Some(namespace),
+            Self::Prefix(namespace, resource, _) => (*resource == Resource::Keys).then_some(namespace),
+            Self::Watch(Subject::Config { namespace, .. }) => Some(namespace),
+            Self::EtcdWatch(watch) => Some(&watch.namespace),
+            Self::Watch(Subject::Lock(_) | Subject::Session(_))
+            | Self::Tree(_)
+            | Self::Renew(_)
+            | Self::Lock(_)
+            | Self::Claim(_)
+            | Self::Session(_)
+            | Self::Namespace(_)
+            | Self::Own(_)
+            | Self::Monitor
+            | Self::Privileged { .. } => None,
+        }
+    }
+
+    /// Returns whether it can delete past values at once, or shorten their retention. A compaction by an etcd client does not
+    /// count: it is routine for them, and the retention of their namespace decides what it deletes.
     pub(super) fn deletes_history(&self) -> bool {
         let Self::Write(command) = self else { return false };
         if let Command::History(HistoryCommand::Release(release)) = command.inner() {
@@ -122,7 +146,6 @@ impl AccessRequest<'_> {
             command.inner(),
             Command::History(HistoryCommand::Erase(_) | HistoryCommand::SetRetention { .. })
                 | Command::DeleteNamespace { .. }
-                | Command::Etcd(EtcdCommand::Compact { .. })
         )
     }
 
@@ -133,7 +156,7 @@ impl AccessRequest<'_> {
             Self::Privileged { action, .. } => (action, AuditLevel::Admin),
             Self::Renew(_) => ("keepalive", AuditLevel::All),
             Self::Watch(_) | Self::EtcdWatch(_) => ("watch", AuditLevel::All),
-            Self::Prefix(..) | Self::Report(..) => ("list", AuditLevel::All),
+            Self::Prefix(..) | Self::Tree(_) => ("list", AuditLevel::All),
             Self::Key(..)
             | Self::EtcdRead(..)
             | Self::Lock(_)
@@ -237,7 +260,7 @@ impl fmt::Display for AccessRequest<'_> {
             Self::EtcdWatch(watch) => write!(f, "{}/keys/{}", watch.namespace, span_text(&watch.span)),
             Self::Key(namespace, key) => write!(f, "{namespace}/keys/{key}"),
             Self::Prefix(namespace, resource, prefix) => write!(f, "{namespace}/{resource}/{prefix}*"),
-            Self::Report(namespace, prefix) => write!(f, "{namespace}/keys/{prefix}*"),
+            Self::Tree(namespace) => write!(f, "{namespace}/keys/*"),
             Self::Lock(LockRef { namespace, lock }) => match lock.as_election() {
                 Some(election) => write!(f, "{namespace}/elections/{election}"),
                 None => write!(f, "{namespace}/locks/{lock}"),

@@ -166,8 +166,17 @@ impl Service {
             let policy = service.policy();
             let requester = &caller.requester;
             service.recheck(&caller)?;
-            if checked_at.replace(policy.revision()) != Some(policy.revision()) {
+            // An empty namespace can become a ZooKeeper tree while it is watched.
+            let may_have_znode = || frame.keys_with_values().any(|key| key.has_prefix("/"));
+            if checked_at.replace(policy.revision()) != Some(policy.revision()) || may_have_znode() {
                 service.decide(requester, &AccessRequest::Watch(&subject))??;
+            }
+            if let Subject::Config { namespace, .. } = &subject
+                && frame.keys_with_values().next().is_some()
+            {
+                service.check_values(requester, namespace, |guard| {
+                    frame.keys_with_values().try_for_each(|key| guard.check(key))
+                })?;
             }
             if let (Subject::Session(id), WatchFrame::Change(delivery)) = (&subject, frame)
                 && delivery.revision() < owned_since

@@ -100,6 +100,7 @@ impl Operation for Propose {
     }
 
     async fn execute(&self, leader: &Service, requester: &Requester) -> Result<Revised<Success>> {
+        leader.check_before_proposal(requester, &self.command).await?;
         if !leader.may_have_schema(&self.command)? {
             match leader.propose(requester, self.prepare(leader).await?, self.replay, self.effect()).await {
                 // A schema was bound meanwhile. The rejection is not stored under the idempotency key, so a retry is safe.

@@ -15,8 +15,8 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_core::Revision;
-use holdfast_core::domain::ConfigEntry;
+use holdfast_core::domain::{Change, ConfigEntry};
+use holdfast_core::{ConfigKey, Revision};
 use holdfast_runtime::drain::Drain;
 use holdfast_runtime::serving::{Serving, Work};
 use tokio::time::Instant;
@@ -540,6 +540,19 @@ impl<P: HistorySource> WatchStream<P> {
 }
 
 impl WatchFrame {
+    /// Returns the keys whose values it has.
+    pub(crate) fn keys_with_values(&self) -> impl Iterator<Item = &ConfigKey> {
+        let (items, delivery) = match self {
+            Self::State { items, .. } => (items.as_slice(), None),
+            Self::Change(delivery) => (&[][..], Some(delivery)),
+            Self::Progress(_) | Self::End { .. } => (&[][..], None),
+        };
+        let written = delivery.into_iter().flat_map(Delivery::changes).filter_map(|shared| {
+            if let Change::ConfigPut { item, .. } = shared.change() { Some(&item.key) } else { None }
+        });
+        items.iter().map(|item| &item.key).chain(written)
+    }
+
     const fn kind(&self) -> FrameKind {
         match self {
             Self::State { .. } => FrameKind::State,

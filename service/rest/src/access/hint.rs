@@ -56,8 +56,10 @@ fn command(subject: &str, right: &Right) -> String {
         None if right.resource == Resource::Cluster => " --all-namespaces".to_owned(),
         None => String::new(),
     };
-    if let verb @ ("publish" | "report") = right.verb.as_str() {
-        // The only built-in role with these verbs is `owner`, which allows far more.
+    let verb = right.verb.as_str();
+    let reads_keys = verb == "read" && right.resource == Resource::Keys && right.name.is_some();
+    if reads_keys || matches!(verb, "publish" | "report") {
+        // The built-in roles with these verbs allow far more, except that `viewer` reads no secret values.
         let name = right.name.as_deref().and_then(|name| name.split_inclusive('*').next()).unwrap_or("*");
         let role = format!("{verb}er-{}", hex(&digest(&[name.as_bytes()])[..4]));
         let rule = shell_word(&format!("{verb}:keys/{name}"));

@@ -98,7 +98,7 @@ fn document(groups: Vec<RouteGroup>) -> Value {
                     "type": "http",
                     "scheme": "bearer",
                     "description": "One of the tokens in the nodes' `--admin-token-file`. Required for \
-                        cluster changes, backups and forced lock releases. Nodes that run \
+                        cluster changes, backups, forced lock releases and deleting history. Nodes that run \
                         without a token file require no token. In the secure modes, the token of a subject that has the \
                         operation's right works too.",
                 },

@@ -144,6 +144,12 @@ impl Route {
         self.needs("admin")
     }
 
+    /// Marks a route that deletes past values, which an admin token protects.
+    pub(super) const fn deletes_history(mut self) -> Self {
+        self.administers = true;
+        self
+    }
+
     /// Declares the right that the caller needs.
     pub(super) fn needs(mut self, right: &'static str) -> Self {
         self.right = Some(right);

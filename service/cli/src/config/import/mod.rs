@@ -72,6 +72,9 @@ struct WriteArgs {
     /// Print the changes as a diff, without applying them
     #[arg(long)]
     dry_run: bool,
+    /// Let --prune delete secret keys, and `promote` copy and replace them
+    #[arg(long)]
+    include_secrets: bool,
     #[command(flatten)]
     message: MessageArg,
     #[command(flatten)]
@@ -189,7 +192,17 @@ async fn transfer(
 ) -> Result<(), Fatal> {
     let scope = if let [only] = prefixes[..] { only } else { common_prefix(prefixes.iter().copied()) };
     let folder = &scope[..scope.rfind('/').map_or(0, |slash| slash + 1)];
-    let compare = async || {
+    let secrets = super::secret::list(target).await?;
+    let is_secret = |key: &str| {
+        secrets.cover(key)
+            || input.secrets.iter().any(|mark| key.starts_with(mark))
+            || origin.is_some_and(|origin| secrets.cover(&key.replacen(scope, origin, 1)))
+    };
+    // A file names the keys that it writes, but seldom has the secret ones. Environments have different secrets.
+    let is_withheld = |step: &ImportStep| {
+        !args.include_secrets && (origin.is_some() || step.item().is_none()) && is_secret(step.key())
+    };
+    let compare_all = async || {
         let mut present = Vec::new();
         let mut at_revision = None;
         for prefix in &prefixes {
@@ -202,12 +215,24 @@ async fn transfer(
         }
         let nested =
             input.has_dotted_names.then(|| Input::of(input.items_over(folder, &present), input.fidelity));
-        Ok((
+        Ok::<_, Fatal>((
             at_revision.unwrap_or_default(),
             plan::plan(nested.as_ref().unwrap_or(input), present, prune, ephemeral),
         ))
     };
-    let (revision, plan) = compare().await?;
+    let compare = async || {
+        let (revision, mut plan) = compare_all().await?;
+        plan.withhold(is_withheld);
+        Ok((revision, plan))
+    };
+    let (revision, mut plan) = compare_all().await?;
+    for step in plan.withhold(is_withheld) {
+        let verb = if step.item().is_some() { "copied" } else { "deleted" };
+        output::notice(&format!(
+            "not {verb}: {} is secret; --include-secrets includes it",
+            printable(step.key())
+        ));
+    }
     let changes: Vec<_> = plan.steps.iter().map(|step| (step.key(), step.item())).collect();
     let mut previous = plan.previous.iter();
     // A string in a document is not a file, whatever its name is.
@@ -232,17 +257,12 @@ async fn transfer(
         if apply::batch_size(&plan.steps) < plan.steps.len() {
             output::warning("the import would go in batches, because it is too large for one revision");
         }
-        let secrets = args.secrets.masked(target).await?;
-        let is_secret = |key: &str| {
-            secrets.cover(key)
-                || input.secrets.iter().any(|mark| key.starts_with(mark))
-                || origin.is_some_and(|origin| secrets.cover(&key.replacen(scope, origin, 1)))
-        };
+        let is_masked = |key: &str| !args.secrets.show_secrets && is_secret(key);
         return output::result(target.output, &report, |report| {
-            output::line(&(describe(&plan, is_secret) + &summary(report)))
+            output::line(&(describe(&plan, is_masked) + &summary(report)))
         });
     }
-    if let Some(origin) = origin {
+    if let Some(origin) = origin.filter(|_| args.include_secrets) {
         super::secret::copy_marks(target, origin, scope).await?;
     }
     super::secret::add_marks(target, input.secrets.clone()).await?;

@@ -67,6 +67,18 @@ pub(in crate::config) struct ImportPlan {
     pub(in crate::config) spared: Vec<String>,
 }
 
+impl ImportPlan {
+    /// Removes some steps, and returns them.
+    pub(in crate::config) fn withhold(
+        &mut self,
+        is_withheld: impl Fn(&ImportStep) -> bool,
+    ) -> Vec<ImportStep> {
+        let mut updates = self.steps.iter().filter(|step| matches!(step, ImportStep::Update(..)));
+        self.previous.retain(|_| !updates.next().is_some_and(&is_withheld));
+        self.steps.extract_if(.., |step| is_withheld(step)).collect()
+    }
+}
+
 pub(in crate::config) fn plan(
     input: &Input,
     present: Vec<ConfigItem>,

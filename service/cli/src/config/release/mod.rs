@@ -100,6 +100,9 @@ pub(super) enum Command {
         /// After each step has passed, wait for `continue`. --wait then returns
         #[arg(long)]
         manual: bool,
+        /// Start although none of the consumers has the right `report`, so that none tests the release
+        #[arg(long)]
+        force: bool,
         #[command(flatten)]
         wait: WaitArgs,
     },
@@ -244,17 +247,12 @@ async fn remove(
     Ok(())
 }
 
-/// Warns of keys that will not act in a release as they do now, and marks those that override a secret.
+/// Warns of keys that will not act in a release as they do now.
 async fn warn_of_contents(target: &ClientTarget, prefix: &str, name: &str) {
     // The release exists, whether or not it can be read.
     let Ok(release) = read(target, prefix, name).await else { return };
     let merged = ConfigSnapshot::from(release);
     merged.conflicts().iter().for_each(|conflict| output::warning(conflict));
-    let secrets = super::secret::list(target).await.unwrap_or_default();
-    let overriding =
-        merged.items.iter().filter(|(name, _)| merged.origins(name).any(|key| secrets.cover(key)));
-    // It warns of each mark that it cannot add.
-    drop(super::secret::add_marks(target, overriding.map(|(_, item)| item.key.clone()).collect()).await);
     for item in merged.items.values().filter(|item| item.session.is_some()) {
         output::warning(&format!("{:?} has a TTL or a session, but never expires in the release", item.key));
     }
@@ -277,8 +275,14 @@ fn failed(target: &ClientTarget, verb: &str, prefix: &str, error: &ClientError) 
     if let ClientError::Problem(problem) = error
         && matches!(problem.code(), ErrorCode::KeyNotFound | ErrorCode::RevisionMismatch)
     {
-        let advice =
-            format!("`holdfast config release list {}` shows its releases", names::shell_word(prefix));
+        let word = names::shell_word(prefix);
+        let advice = if problem.cause.as_deref() == Some("rollout-without-voter") {
+            format!(
+                "`holdfast config release status {word}` lists those consumers; --force starts the rollout anyway"
+            )
+        } else {
+            format!("`holdfast config release list {word}` shows its releases")
+        };
         return target.refused(failure::exit_reason(error), &what, &printable(&problem.detail), &advice);
     }
     target.failed(&what, error)
@@ -335,7 +339,7 @@ pub(super) async fn run(command: Command, target: &ClientTarget) -> Result<ExitC
             warn_of_contents(target, &prefix, &release.name).await;
             (release, "is created; `holdfast config release rollout` delivers it")
         }
-        Command::Rollout { of, name, step, pause, deadline, tolerance, manual, wait } => {
+        Command::Rollout { of, name, step, pause, deadline, tolerance, manual, force, wait } => {
             let millis = |time: Duration| time.as_millis().try_into().unwrap_or(u64::MAX);
             let mut request = request(of, RolloutAction::Start, name);
             request.steps = step;
@@ -343,6 +347,7 @@ pub(super) async fn run(command: Command, target: &ClientTarget) -> Result<ExitC
             request.deadline_ms = deadline.map(millis);
             request.tolerance_percent = tolerance;
             request.manual = manual;
+            request.force = force;
             let time =
                 request.release.as_ref().filter(|name| wait.wait.is_some() && duration::parse(name).is_ok());
             let release = change(target, &request).await.map_err(|fatal| match time {

@@ -84,7 +84,7 @@ fn progress(
     // A program that follows the keys says nothing about a release.
     let is_unrelated =
         |it: &Consumer| it.follows_keys && (release.is_some() || (it.once && status.current.is_some()));
-    let consumers = || status.consumers.iter().filter(|it| !is_unrelated(it));
+    let consumers = || status.consumers.iter().filter(|it| !is_unrelated(it) && !it.lacks_vote);
     let done = consumers().filter(|it| it.up_to_date).count();
     let wanted =
         wait.consumers.unwrap_or(0).max(done + consumers().filter(|it| !it.up_to_date && !it.once).count());
@@ -162,6 +162,10 @@ fn print(status: &ReleaseStatus) -> Result<(), Fatal> {
     );
     let more = if status.complete { "" } else { "; others may not have reported to this leader yet" };
     lines.push(format!("consumers:  {}{more}", status.summary()));
+    let without_vote = Vec::from_iter(status.consumers.iter().filter(|it| it.lacks_vote).map(|it| &*it.name));
+    if !without_vote.is_empty() {
+        lines.push(format!("no vote:    {} (without the right `report`)", without_vote.join(", ")));
+    }
     lines.iter().try_for_each(|line| output::line(&printable(line)))?;
     let row = |it: &Consumer| {
         let labels: Vec<_> = it.labels.iter().map(|(name, value)| format!("{name}={value}")).collect();

@@ -28,6 +28,7 @@ pub use self::rollout::{Rollout, RolloutAction, RolloutStep, Withdrawal};
 pub use self::rollout_record::{
     Author, Cohort, RolloutEvent, RolloutEventKind, RolloutOptions, RolloutProgress,
 };
+pub use self::secret::{Layerings, Secrets};
 pub use self::trim::Trim;
 use crate::NamespaceName;
 use crate::domain::entry::Entry;

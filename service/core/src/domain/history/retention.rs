@@ -94,10 +94,10 @@ impl<T: Tables> View<'_, T> {
         })
     }
 
-    /// Returns whether etcd clients have compacted a namespace in vain, although no setting asks to keep its versions.
-    pub fn keeps_compacted_versions_unasked(&self, namespace: &NamespaceName) -> Result<bool, Fault> {
+    /// Returns whether a namespace has had keys before etcd clients came, and no setting says what their compactions do.
+    pub fn lacks_compaction_mode(&self, namespace: &NamespaceName) -> Result<bool, Fault> {
         let chosen = self.retention(Some(namespace))?.own.or(self.cluster_history()?.retention);
-        Ok(chosen.etcd_compact_frees.is_none() && self.etcd_floor(namespace)?.is_some())
+        Ok(chosen.etcd_compact_frees.is_none() && !self.is_new_to_etcd()?)
     }
 
     /// Returns whether the store has no config history and has not served etcd clients, and no setting says what their

@@ -1,19 +1,163 @@
-//! The prefixes that are marked secret. The console and the CLI mask their values, and files that are synced from them are
-//! private by default. The mark does not restrict reads.
+//! Secret values: those under a marked prefix, and those that override one in a later layer of a release.
+//!
+//! Only the marks are stored. The overrides are derived when they are read, so they include the keys that were written after the
+//! release, and apply knows nothing of them.
 
 use std::collections::BTreeSet;
+use std::ops::Bound;
 
-use crate::NamespaceName;
 use crate::domain::entry::Entry;
+use crate::domain::tables::key::{KeyRange, KeyReader};
 use crate::domain::tables::{key, record};
 use crate::domain::{Fault, Outcome, Rejection, Success, Table, Tables, View};
-use crate::limits::SECRET_PREFIXES_MAX;
+use crate::limits::{LAYERS_MAX, RELEASE_KEYS_MAX, SECRET_PREFIXES_MAX};
+use crate::{ConfigKey, NamespaceName, Revision};
+
+/// The number of secret prefixes beyond which a layer that overrides a secret is secret as a whole.
+const DERIVED_PREFIXES_MAX: usize = RELEASE_KEYS_MAX;
+
+/// The lists of layers that the releases of a namespace have.
+pub type Layerings = BTreeSet<Vec<String>>;
+
+/// The prefixes of the keys whose values are secret.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Secrets(BTreeSet<String>);
+
+impl Secrets {
+    /// Returns whether the value of a key is secret, or all values under a prefix are.
+    #[must_use]
+    pub fn cover(&self, name: &str) -> bool {
+        let mut rest = name;
+        while let Some(last) = self.0.range::<str, _>((Bound::Unbounded, Bound::Included(rest))).next_back() {
+            if rest.starts_with(last) {
+                return true;
+            }
+            // An earlier prefix of the name is also a prefix of what these two share.
+            let shared = rest.chars().zip(last.chars()).take_while(|(one, other)| one == other);
+            rest = &rest[..shared.map(|(c, _)| c.len_utf8()).sum()];
+        }
+        false
+    }
+
+    /// Returns whether a key under a prefix can be secret.
+    #[must_use]
+    pub fn touch(&self, prefix: &str) -> bool {
+        self.cover(prefix) || under(&self.0, prefix).next().is_some()
+    }
+
+    /// Returns the prefixes in order.
+    pub fn prefixes(&self) -> impl Iterator<Item = &str> {
+        self.0.iter().map(String::as_str)
+    }
+}
+
+fn under<'a>(texts: &'a BTreeSet<String>, prefix: &'a str) -> impl Iterator<Item = &'a String> {
+    let from = texts.range::<str, _>((Bound::Included(prefix), Bound::Unbounded));
+    from.take_while(move |text| text.starts_with(prefix))
+}
 
 impl<T: Tables> View<'_, T> {
-    /// Returns the secret prefixes of a namespace.
-    pub fn secret_prefixes(&self, namespace: &NamespaceName) -> Result<BTreeSet<String>, Fault> {
+    fn secret_marks(&self, namespace: &NamespaceName) -> Result<BTreeSet<String>, Fault> {
         Ok(record::read(self.tables(), Table::SecretPrefixes, &key::namespace(namespace))?
             .unwrap_or_default())
+    }
+
+    /// Reads the layers of all releases of a namespace that have several. They change only with [`Self::releases_changed`].
+    pub fn layerings(&self, namespace: &NamespaceName) -> Result<Layerings, Fault> {
+        let mut found = Layerings::new();
+        for prefix in self.released_prefixes(namespace)?.keys() {
+            let all = self.releases(namespace, prefix)?.kept.into_iter().map(|release| release.prefixes);
+            found.extend(all.filter(|layers| layers.len() > 1));
+        }
+        Ok(found)
+    }
+
+    /// Returns the secrets of a namespace. It asks for the [`Self::layerings`] only if there is a mark.
+    pub fn secrets<L: AsRef<Layerings>>(
+        &self,
+        namespace: &NamespaceName,
+        layerings: impl FnOnce() -> Result<L, Fault>,
+    ) -> Result<Secrets, Fault> {
+        let mut all = Secrets(self.secret_marks(namespace)?);
+        if all.0.is_empty() {
+            return Ok(all);
+        }
+        let layerings = layerings()?;
+        let mut newest = all.clone();
+        // An override can be overridden in another release. Nested layers could continue that without end.
+        for _ in 0..LAYERS_MAX {
+            let sources = std::mem::take(&mut newest);
+            for layers in layerings.as_ref() {
+                for (at, layer) in layers[..layers.len() - 1].iter().enumerate() {
+                    let names = self.secret_names(namespace, &sources, layers, layer)?;
+                    for later in &layers[at + 1..] {
+                        self.add_overrides(namespace, later, &names, [&mut all, &mut newest])?;
+                    }
+                }
+            }
+            if newest.0.is_empty() {
+                break;
+            }
+        }
+        Ok(all)
+    }
+
+    /// Returns the beginnings of the secret names in one of some layers.
+    fn secret_names(
+        &self,
+        namespace: &NamespaceName,
+        secrets: &Secrets,
+        layers: &[String],
+        layer: &str,
+    ) -> Result<Vec<String>, Fault> {
+        let mut keys = Vec::new();
+        if secrets.cover(layer) {
+            // Of a layer that is secret as a whole, only the keys that exist count, or all later layers would be secret too.
+            let range = KeyRange::prefix(key::config_prefix(namespace, layer.as_bytes()));
+            for (row, _) in record::rows(self.tables(), Table::ConfigHead, &range, DERIVED_PREFIXES_MAX + 1)?
+            {
+                keys.push(String::from(KeyReader::new(Table::ConfigHead, &row).last_config()?.1));
+            }
+            if keys.len() > DERIVED_PREFIXES_MAX {
+                return Ok(vec![String::new()]);
+            }
+        } else {
+            keys.extend(under(&secrets.0, layer).cloned());
+        }
+        // A key belongs to the longest of its layers.
+        keys.retain(|key| !layers.iter().any(|other| layer.len() < other.len() && key.starts_with(other)));
+        Ok(keys.iter().filter_map(|key| key.strip_prefix(layer)).map(str::to_owned).collect())
+    }
+
+    /// Adds the prefixes of the keys in a layer that replace these names: those at and below a name, and the keys above it.
+    fn add_overrides(
+        &self,
+        namespace: &NamespaceName,
+        layer: &str,
+        names: &[String],
+        [all, newest]: [&mut Secrets; 2],
+    ) -> Result<(), Fault> {
+        for name in names {
+            let is_full = all.0.len() >= DERIVED_PREFIXES_MAX;
+            let name = if is_full { "" } else { name };
+            let mut prefix = format!("{layer}{name}");
+            for (end, _) in name.match_indices('/') {
+                if let Ok(above) = ConfigKey::from_text(format!("{layer}{}", &name[..end]))
+                    && self.newest_version(namespace, &above, Revision::MAX)?.is_some()
+                {
+                    prefix = above.into();
+                    break;
+                }
+            }
+            if !all.cover(&prefix) {
+                all.0.insert(prefix.clone());
+                newest.0.insert(prefix);
+            }
+            if is_full {
+                break;
+            }
+        }
+        Ok(())
     }
 }
 
@@ -24,7 +168,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         prefix: &str,
         is_secret: bool,
     ) -> Result<Outcome, Fault> {
-        let mut prefixes = self.view().secret_prefixes(namespace)?;
+        let mut prefixes = self.view().secret_marks(namespace)?;
         let is_changed = if is_secret { prefixes.insert(prefix.to_owned()) } else { prefixes.remove(prefix) };
         if prefixes.len() > SECRET_PREFIXES_MAX {
             return Ok(Err(Rejection::TooManySecretPrefixes));
@@ -42,5 +186,27 @@ impl<T: Tables> Entry<'_, '_, T> {
     /// Unmarks the prefixes of a namespace that is deleted.
     pub(crate) fn forget_secrets(&mut self, namespace: &NamespaceName) -> Result<(), Fault> {
         self.set_row(Table::SecretPrefixes, key::namespace(namespace), None::<()>)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::Secrets;
+
+    proptest! {
+        #![proptest_config(crate::domain::tests::property(5_000))]
+
+        #[test]
+        fn a_name_is_covered_exactly_if_it_starts_with_a_prefix(
+            prefixes in prop::collection::btree_set("[aöü/]{0,3}", 0..6),
+            name in "[aöü/]{0,4}",
+        ) {
+            let secrets = Secrets(prefixes.clone());
+            let is_covered = prefixes.iter().any(|prefix| name.starts_with(prefix));
+            prop_assert_eq!(secrets.cover(&name), is_covered);
+            prop_assert_eq!(secrets.touch(&name), is_covered || prefixes.iter().any(|prefix| prefix.starts_with(&name)));
+        }
     }
 }

@@ -8,7 +8,7 @@ use holdfast_types::internal::unescaped;
 use super::{Page, View};
 use crate::domain::event_log::{self, LoggedEvent};
 use crate::domain::tables::key::{KeyRange, KeyReader};
-use crate::domain::{Event, Fault, Table, Tables, tables::key, tables::record};
+use crate::domain::{Event, Fault, Secrets, Table, Tables, tables::key, tables::record};
 use crate::limits::PAGE_ROWS_MAX;
 use crate::{LockName, LogTime, NamespaceName};
 
@@ -105,13 +105,13 @@ impl<T: Tables> View<'_, T> {
         namespace: &NamespaceName,
         prefix: &str,
         text: &str,
+        secrets: &Secrets,
         after: Option<&str>,
         limit: usize,
     ) -> Result<Page<String, String>, Fault> {
         let text = text.to_lowercase();
         let mut items = Vec::new();
         let mut next = after.map(str::to_owned);
-        let secrets = self.secret_prefixes(namespace)?;
         let mut bytes = 0;
         for _ in 0..SEARCHED_KEYS_MAX / PAGE_ROWS_MAX {
             let mut range = KeyRange::prefix(config_row(namespace, prefix));
@@ -125,7 +125,7 @@ impl<T: Tables> View<'_, T> {
                 }
                 let key = KeyReader::new(Table::ConfigHead, row).last_config()?.1;
                 let mut is_match = key.as_str().to_lowercase().contains(&text);
-                if !is_match && !secrets.iter().any(|secret| key.has_prefix(secret)) {
+                if !is_match && !secrets.cover(key.as_str()) {
                     let value = self.config_get(namespace, &key)?.map(|item| item.value).unwrap_or_default();
                     bytes += value.len();
                     is_match =

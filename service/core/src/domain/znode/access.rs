@@ -1,4 +1,4 @@
-//! ACLs. Each znode has its own, which binds only ZooKeeper clients.
+//! ACLs. Each znode has its own, which binds ZooKeeper clients. On other ports, only the owners of a namespace reach its tree.
 
 use super::require;
 use crate::access::{Policy, Requester};

@@ -8,5 +8,6 @@ mod migration;
 mod patterns;
 mod quotas;
 pub(crate) mod routes;
+mod secrets;
 mod session_ids;
 mod tls;

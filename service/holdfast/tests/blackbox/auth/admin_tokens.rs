@@ -105,12 +105,11 @@ async fn only_administrative_requests_need_a_token() -> Result<()> {
 }
 
 #[tokio::test]
-async fn a_protected_history_is_deleted_only_with_a_token() -> Result<()> {
+async fn an_admin_token_protects_the_history() -> Result<()> {
     let scratch = Scratch::new()?;
     let file = scratch.path().join("admin.token");
     std::fs::write(&file, OLD)?;
-    let mut options = with_file("--admin-token-file", &file)?;
-    options.args.push("--protect-history=true".to_owned());
+    let options = with_file("--admin-token-file", &file)?;
     let cluster = Cluster::launch(1, &options).await?;
     let anyone = Shell::at(&cluster.endpoints())?;
     let admin = Shell::at(&cluster.endpoints())?.with_env("HOLDFAST_TOKEN", OLD);

@@ -87,7 +87,7 @@ async fn a_new_member_does_not_serve_another_namespace_while_the_former_has_lock
 }
 
 #[tokio::test]
-async fn the_health_warns_of_compactions_that_free_nothing_until_that_is_chosen() -> Result<()> {
+async fn a_compaction_of_a_shared_history_is_refused_until_its_mode_is_chosen() -> Result<()> {
     let mut cluster = Cluster::start(1).await?;
     let shell = Shell::at(&cluster.endpoints())?;
     shell.text(&["config", "put", "earlier", "value"])?;
@@ -96,13 +96,13 @@ async fn the_health_warns_of_compactions_that_free_nothing_until_that_is_chosen(
     cluster.wait_etcd().await?;
     let warns =
         || anyhow::Ok(format!("{:?}", shell.run(&["cluster", "health"])?).contains("--etcd-compact free"));
-    let revision = put(&client(&cluster, 0)?, "secret", "", 0).await?;
-    ensure!(!warns()?);
-    client(&cluster, 0)?
-        .call::<_, Empty>(super::COMPACT, holdfast_etcd_wire::RevisionRequest { revision })
-        .await?;
+    let etcd = client(&cluster, 0)?;
+    let revision = put(&etcd, "secret", "", 0).await?;
+    let compact = || etcd.call::<_, Empty>(super::COMPACT, holdfast_etcd_wire::RevisionRequest { revision });
     ensure!(warns()?);
+    super::expect_error(compact().await, tonic::Code::FailedPrecondition, "--etcd-compact free")?;
     shell.text(&["config", "retention", "--etcd-compact", "keep"])?;
+    compact().await?;
     ensure!(!warns()?);
     Ok(())
 }

@@ -2,6 +2,7 @@
 
 use anyhow::{Result, ensure};
 use holdfast_runtime::pki::CertificateSpec;
+use holdfast_tests::harness::openapi::document;
 use holdfast_tests::harness::{
     Access, AccessMode, Binary, Cluster, NodeOptions, Security, Server, four_letter_word,
 };
@@ -11,7 +12,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::timeout;
 
 use super::{TIMEOUT, connect, expect_logged};
-use crate::access::routes::Api;
+use crate::access::routes::{Api, sample};
 
 /// Returns a node's ZooKeeper port, for a client with a certificate of this name or these URIs, or without one.
 pub(crate) fn server(cluster: &Cluster, node: usize, name: Option<&str>) -> Result<Server> {
@@ -176,5 +177,48 @@ async fn a_watch_cannot_be_added_after_a_revocation() -> Result<()> {
     // The next renewal closes the connection.
     let response = reader.call(Request::new(Op::AddWatch, "/")).await;
     ensure!(response.as_ref().map_or(true, |response| response.error == Code::NO_AUTH), "{response:?}");
+    Ok(())
+}
+
+#[tokio::test]
+async fn only_an_owner_reaches_znodes_on_other_ports_and_a_viewer_reads_no_secret_one() -> Result<()> {
+    let cluster = start_secured(2, AccessMode::Enforced, &[]).await?;
+    cluster.bind("cn:app", "user", Some("zookeeper")).await?;
+    cluster.bind("cn:reader", "viewer", Some("zookeeper")).await?;
+    let mut app = connect_tls(&cluster, 0, Some("app"), ConnectRequest::new(40_000)).await?;
+    app.run(Request { acl: only("auth", ""), ..Request::create("/own", "hunter2", 0) }).await?;
+    app.run(Request::create("/marked", "hunter2", 0)).await?;
+    let user = Api::new(&cluster, 1, Some(&cluster.token_with_role("u", "user", Some("zookeeper")).await?))?;
+    let owner =
+        Api::new(&cluster, 1, Some(&cluster.token_with_role("o", "owner", Some("zookeeper")).await?))?;
+
+    let on_keys = document().operations.iter().filter(|it| matches!(it.right(), "read keys" | "write keys"));
+    let mut denied = 0;
+    for operation in on_keys {
+        let mut request = sample(operation, &user);
+        request.path.insert("namespace".to_owned(), "zookeeper".to_owned());
+        let reply = user.send_sample(&request).await?;
+        ensure!(reply.json()["missing"]["verb"] == "owner", "{}: {reply}", operation.name());
+        denied += 1;
+    }
+    ensure!(denied >= 15, "only {denied} operations are on keys");
+    for path in
+        ["/v1/namespaces/zookeeper/config/%2Fown?any_key=true", "/console/config?ns=zookeeper&key=/own"]
+    {
+        for (api, status) in [(&user, 403), (&owner, 200)] {
+            let response = api.request(reqwest::Method::GET, path).send().await?;
+            ensure!(response.status() == status, "{path}: {response:?}");
+            ensure!(response.text().await?.contains("hunter2") == (status == 200), "{path}");
+        }
+    }
+    owner.put("/v1/namespaces/zookeeper/config/%2Fown?any_key=true", &json!(1)).await?.expect(200)?;
+
+    let mark = json!({ "prefix": "/marked", "secret": true });
+    owner.post("/v1/namespaces/zookeeper/secrets", &mark).await?.expect(204)?;
+    let mut reader = connect_tls(&cluster, 0, Some("reader"), ConnectRequest::new(40_000)).await?;
+    ensure!(reader.call(Request::new(Op::GetData, "/marked")).await?.error == Code::NO_AUTH);
+    reader.run(Request::new(Op::Exists, "/marked")).await?;
+    reader.run(Request::new(Op::GetData, "/")).await?;
+    app.run(Request::new(Op::GetData, "/marked")).await?;
     Ok(())
 }

@@ -18,6 +18,8 @@ const TEXT_OVERHEAD_BYTES: usize = 64;
 
 pub(super) struct Consumer {
     pub(super) report: ConsumerReport,
+    /// Whether it has the right `report`. Without it, no rollout counts it.
+    pub(super) has_vote: bool,
     /// The hash of its name, which is its position in every rollout by percentage.
     pub(super) rank: u64,
     started_at: Instant,
@@ -46,7 +48,13 @@ pub(super) fn hash(text: &str) -> u64 {
 
 impl Consumer {
     /// Returns the state after a report. `others` are the other processes of its name.
-    pub(super) fn new(report: ConsumerReport, before: Option<&Self>, others: &[&Self], now: Instant) -> Self {
+    pub(super) fn new(
+        report: ConsumerReport,
+        has_vote: bool,
+        before: Option<&Self>,
+        others: &[&Self],
+        now: Instant,
+    ) -> Self {
         let same_error = before.filter(|before| before.report.error == report.error);
         let same_received = before.filter(|before| before.report.received == report.received);
         let steady = same_error.and(same_received).filter(|before| before.report.applied == report.applied);
@@ -67,6 +75,7 @@ impl Consumer {
         let healthy_since = overlapping(steady_since).chain(steady).filter_map(|it| it.healthy_since);
         let seen_since = others.iter().copied().chain(before).map(|it| it.name_seen_since);
         Self {
+            has_vote,
             rank: hash(&report.name),
             started_at,
             name_seen_since: seen_since.fold(now, Instant::min),

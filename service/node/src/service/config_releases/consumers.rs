@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_api::releases::ConsumerReport;
-use holdfast_core::access::Requester;
+use holdfast_core::access::{Need, Requester, Resource, Verb, authorize};
 use holdfast_core::{LeaderId, NamespaceName, Revision};
 use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
@@ -17,8 +17,9 @@ use super::consumer::{CONSUMER_TTL, Consumer, hash};
 use super::driver::{DrivenRollout, RolloutCounters};
 use crate::service::cluster::AsJson;
 use crate::service::forward::{Lane, Operation};
+use crate::service::read::ReadIndex;
 use crate::service::route::Effect;
-use crate::service::{Result, Service, ServiceError};
+use crate::service::{Caller, Result, Service, ServiceError};
 
 /// The time for which a rollout remembers the last process of a name, to count its restarts. It outlasts a kubelet's back-off.
 const DEPARTED_TTL: Duration = Duration::from_secs(360);
@@ -87,6 +88,41 @@ impl Service {
         registry
     }
 
+    /// Returns whether rollouts count a consumer.
+    pub(super) fn has_vote(
+        &self,
+        requester: &Requester,
+        namespace: &NamespaceName,
+        report: &ConsumerReport,
+    ) -> bool {
+        let prefix = report.prefixes.last().map_or("", String::as_str);
+        let need = || Need::prefix(namespace, Verb::Report, Resource::Keys, prefix);
+        !requester.is_enforced || authorize(&self.policy(), requester, &[need()]).is_ok()
+    }
+
+    /// Gives a report to the leader, and returns a revision that includes every acknowledged change of releases.
+    pub(super) async fn record_report(
+        &self,
+        caller: &Caller,
+        namespace: &NamespaceName,
+        report: ConsumerReport,
+    ) -> Result<Revision> {
+        let has_vote = self.has_vote(caller.requester(), namespace, &report);
+        let record = RecordReport(namespace.clone(), AsJson(report));
+        if has_vote {
+            return self.on_leader(caller, &record).await;
+        }
+        let record = &RecordReportWithoutVote(record);
+        let recorded = self.route(caller, record.effect(), |executor| async move {
+            match self.call(caller, executor, record).await {
+                // That leader does not list the consumer.
+                Err(ServiceError::Unsupported) => Ok(self.call(caller, executor, &ReadIndex).await?.revision),
+                recorded => recorded,
+            }
+        });
+        Box::pin(recorded).await
+    }
+
     /// Returns the number of rollouts that this node drives.
     pub(crate) fn rollout_count(&self) -> usize {
         self.registry().rollouts.len()
@@ -130,28 +166,37 @@ impl Registry {
         &mut self,
         namespace: &NamespaceName,
         report: &ConsumerReport,
+        has_vote: bool,
         now: Instant,
     ) -> bool {
         let id = (namespace.clone(), report.prefixes.last().cloned().unwrap_or_default());
-        let is_awaited = self.is_idle() || self.rollouts.contains_key(&id);
+        let is_awaited = self.is_idle() || (has_vote && self.rollouts.contains_key(&id));
         let rank = hash(&report.name);
         let key = (rank, report.id.clone());
         let consumers = self.by_prefix.get(&id);
         let old = consumers.and_then(|consumers| consumers.get(&key));
         // A node may deliver a release to a request that its consumer has abandoned.
         let order = |report: &ConsumerReport| (report.sequence, report.leaving);
-        if old.is_some_and(|old| order(report) < order(&old.report)) {
+        if old.is_some_and(|old| order(report) < order(&old.report) || (old.has_vote && !has_vote)) {
             return false;
         }
 
         let of_name = consumers.into_iter().flat_map(|consumers| consumers.range((rank, String::new())..));
         let of_name = of_name.take_while(|((other, _), _)| *other == rank);
-        let others = Vec::from_iter(of_name.filter(|(other, _)| **other != key).map(|(_, it)| it.as_ref()));
-        let consumer = Consumer::new(report.clone(), old.map(Arc::as_ref), &others, now);
+        // Any reader can take the name of a voter, and must not be able to speak for it.
+        let others = of_name.filter(|(other, it)| **other != key && it.has_vote == has_vote);
+        let others = Vec::from_iter(others.map(|(_, it)| it.as_ref()));
+        let consumer = Consumer::new(report.clone(), has_vote, old.map(Arc::as_ref), &others, now);
         let freed = old.map_or(0, |old| old.bytes());
         let used = self.bytes.entry(namespace.clone()).or_default();
         let namespace_bytes = *used + consumer.bytes() - freed;
         let total_bytes = self.total_bytes + consumer.bytes() - freed;
+        // Half of the memory is reserved for voters, so that other readers cannot make a rollout wait.
+        if !has_vote
+            && (namespace_bytes > NAMESPACE_REPORTS_BYTES_MAX / 2 || total_bytes > REPORTS_BYTES_MAX / 2)
+        {
+            return false;
+        }
         if namespace_bytes > NAMESPACE_REPORTS_BYTES_MAX || total_bytes > REPORTS_BYTES_MAX {
             // The list is now incomplete, so no step may pass: the unlisted consumer could be the one that fails.
             if self.overflows.insert(id.0, consumer.seen_at + CONSUMER_TTL).is_none() {
@@ -171,8 +216,8 @@ impl Registry {
         self.bytes.clear();
         self.by_prefix.retain(|id, consumers| {
             let mut last_seen = BTreeMap::new();
-            for consumer in consumers.values().filter(|it| !it.report.once && self.rollouts.contains_key(id))
-            {
+            let is_counted = |it: &&Arc<Consumer>| it.has_vote && !it.report.once;
+            for consumer in consumers.values().filter(is_counted).filter(|_| self.rollouts.contains_key(id)) {
                 let last = last_seen.entry(consumer.rank).or_insert(consumer.seen_at);
                 *last = consumer.seen_at.max(*last);
             }
@@ -191,7 +236,7 @@ impl Registry {
 
 /// Records an authorized report, and returns a revision that includes every acknowledged change of releases.
 #[derive(Serialize, Deserialize)]
-pub(in crate::service) struct RecordReport(pub(super) NamespaceName, pub(super) AsJson<ConsumerReport>);
+pub(in crate::service) struct RecordReport(NamespaceName, AsJson<ConsumerReport>);
 
 impl Operation for RecordReport {
     type Output = Revision;
@@ -205,16 +250,63 @@ impl Operation for RecordReport {
         Lane::Write
     }
 
-    async fn execute(&self, leader: &Service, _: &Requester) -> Result<Revision> {
+    async fn execute(&self, leader: &Service, requester: &Requester) -> Result<Revision> {
         let Self(namespace, AsJson(report)) = self;
         // A deposed leader must not accept the report, or the current one would take the consumer for silent.
         leader.raft.confirm_leadership().await?;
         let (found, changed) =
             leader.raft.read(|view| Ok((view.namespace(namespace)?, view.releases_changed()?)))?;
         found.ok_or_else(|| ServiceError::from(holdfast_core::domain::Rejection::NamespaceNotFound))?;
-        if leader.registry().record(namespace, report, Instant::now()) {
+        let has_vote = leader.has_vote(requester, namespace, report);
+        if leader.registry().record(namespace, report, has_vote, Instant::now()) {
             leader.consumers.reported.notify_one();
         }
         Ok(changed)
+    }
+}
+
+/// The same under a tag that a leader lacks if it would count every report.
+#[derive(Serialize, Deserialize)]
+pub(in crate::service) struct RecordReportWithoutVote(RecordReport);
+
+impl Operation for RecordReportWithoutVote {
+    type Output = Revision;
+
+    fn effect(&self) -> Effect {
+        self.0.effect()
+    }
+
+    fn lane(&self) -> Lane {
+        self.0.lane()
+    }
+
+    async fn execute(&self, leader: &Service, requester: &Requester) -> Result<Revision> {
+        self.0.execute(leader, requester).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn report(id: usize) -> ConsumerReport {
+        let mut report = ConsumerReport::default();
+        report.id = id.to_string();
+        report.name.clone_from(&report.id);
+        report.error = Some("x".repeat(1 << 20));
+        report
+    }
+
+    #[test]
+    fn readers_without_a_vote_neither_crowd_out_a_voter_nor_replace_its_report() {
+        let namespace = NamespaceName::default_namespace();
+        let mut registry = Registry::default();
+        let now = Instant::now();
+        (1..100).for_each(|id| _ = registry.record(&namespace, &report(id), false, now));
+        registry.record(&namespace, &report(0), true, now);
+        registry.record(&namespace, &report(0), false, now);
+        assert!(registry.overflows.is_empty());
+        let listed = registry.of(&(namespace, String::new()));
+        assert_eq!(listed.iter().filter(|it| it.has_vote).count(), 1);
     }
 }

@@ -13,11 +13,9 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::consumer::{UNREADABLE, hash};
-use super::consumers::RecordReport;
 use super::places::{self, PLACES_MAX, Places};
 use super::queries::ReleaseContents;
 use super::{GetRelease, PrefixId};
-use crate::service::cluster::AsJson;
 use crate::service::request::AccessRequest;
 use crate::service::{Caller, ReadMode, Result, Revised, Service};
 
@@ -68,22 +66,17 @@ impl Service {
         namespace: NamespaceName,
         report: ConsumerReport,
     ) -> Result<Revised<Delivery>> {
-        let record = RecordReport(namespace, AsJson(report));
-        let RecordReport(namespace, AsJson(report)) = &record;
+        let namespace = &namespace;
+        let report = &report;
         let began = Instant::now();
         for prefix in &report.prefixes {
             self.require(caller, AccessRequest::Prefix(namespace, Resource::Keys, prefix)).await?;
         }
 
-        // One that got releases without being counted would let a fatal one pass.
-        if let Some(prefix) = report.prefixes.last().filter(|_| report.released) {
-            self.require(caller, AccessRequest::Report(namespace, prefix)).await?;
-        }
-
         let changed = if report.stale {
             self.check_has_state().map(|()| Revision::ZERO)
         } else {
-            self.on_leader(caller, &record).await
+            self.record_report(caller, namespace, report.clone()).await
         }?;
         let Some(prefix) = report.prefixes.last().filter(|_| report.released) else {
             return Ok(self.revised(Delivery::default()));
@@ -141,7 +134,7 @@ impl Service {
             caller.permit.while_waiting(waiting).await?;
             self.check_open()?;
             self.recheck(&caller.authenticated)?;
-            self.require(caller, AccessRequest::Report(namespace, prefix)).await?;
+            self.require(caller, AccessRequest::Prefix(namespace, Resource::Keys, prefix)).await?;
         }
     }
 
@@ -179,9 +172,12 @@ impl Service {
             report.received = assigned.revision;
             report.failed = is_denied;
             report.error = is_denied.then(|| UNREADABLE.to_owned()).or(report.error);
-            self.on_leader(caller, &RecordReport(namespace.clone(), AsJson(report))).await
+            self.record_report(caller, namespace, report).await
         };
-        if assigned.pause_ms.is_some() && !report.stale {
+        if assigned.pause_ms.is_some()
+            && !report.stale
+            && self.has_vote(caller.requester(), namespace, report)
+        {
             tell_leader(false).await?;
             // The next leader must know of it too.
             let is_unrecorded = |_: &Revision| self.assigned(id, report).is_ok_and(|now| now.lacks_place);

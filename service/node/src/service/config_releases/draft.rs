@@ -9,6 +9,7 @@ use holdfast_core::domain::{ConfigItem, KeyDiff, Rejection};
 
 use crate::service::read::StateAt;
 use crate::service::request::AccessRequest;
+use crate::service::secrets::visit_diffs;
 use crate::service::{Caller, Result, Revised, Service};
 
 /// One side of a comparison.
@@ -47,6 +48,7 @@ impl StateAt<'_> {
 
 impl Service {
     /// Returns the keys whose value or media type differs between two states of a prefix. The read is linearizable.
+    /// A viewer gets stand-ins for secret values.
     pub async fn compare_config(
         &self,
         caller: &Caller,
@@ -63,10 +65,16 @@ impl Service {
         let compared = self.scan_state(caller, move |state| {
             state.read_as(&requester, &AccessRequest::Prefix(&namespace, Resource::Keys, &prefix), |state| {
                 state.check_namespace(&namespace)?;
-                Ok(differences(
+                let mut diffs = differences(
                     state.items_of(&namespace, &prefix, &from)?,
                     state.items_of(&namespace, &prefix, &to)?,
-                ))
+                );
+                if requester.is_enforced
+                    && let Some(guard) = state.service.secret_guard(state.view, &requester, &namespace)?
+                {
+                    visit_diffs(&mut diffs, &mut |key, revision, value| guard.mask(key, revision, value));
+                }
+                Ok(diffs)
             })
         });
         audited.finish(compared.await)

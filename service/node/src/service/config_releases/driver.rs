@@ -170,7 +170,7 @@ impl Service {
         let mut tally = std::mem::take(&mut driven.tally);
 
         let mut consumers = registry.of(id);
-        consumers.retain(|it| it.report.released);
+        consumers.retain(|it| it.report.released && it.has_vote);
         let trial = Trial {
             release: rollout.release.as_u64(),
             began,

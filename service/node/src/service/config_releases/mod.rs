@@ -21,12 +21,12 @@ use holdfast_api::releases as api;
 use holdfast_core::access::Actor;
 use holdfast_core::domain::{
     Author, Cohort, Command, HistoryCommand, Release, ReleaseAction, ReleaseCommand, ReplayKey,
-    RolloutOptions, Success,
+    RolloutAction, RolloutOptions, Success,
 };
 use holdfast_core::{LogTime, NamespaceName, Revision};
 
 pub(crate) use self::consumers::Consumers;
-pub(super) use self::consumers::RecordReport;
+pub(super) use self::consumers::{RecordReport, RecordReportWithoutVote};
 pub(crate) use self::delivery::ConfigReleaseWaiters;
 pub use self::delivery::{Delivery, REPORT_WAIT_MS_MAX};
 pub use self::draft::{ConfigState, merge_layers};
@@ -35,7 +35,7 @@ pub use self::queries::{GetRelease, ListReleases};
 pub use self::status::GetReleaseStatus;
 use super::request::AccessRequest;
 use super::write::Propose;
-use super::{Caller, Result, Revised, Service, ServiceError};
+use super::{Caller, ReadMode, Result, Revised, Service, ServiceError};
 
 /// The prefix that releases and consumers belong to.
 type PrefixId = (NamespaceName, String);
@@ -51,6 +51,8 @@ pub struct RolloutSettings {
     /// The time that each step may take.
     pub deadline_ms: Option<u64>,
     pub options: RolloutOptions,
+    /// Whether it starts although none of its consumers has a vote.
+    pub is_forced: bool,
 }
 
 impl Service {
@@ -86,7 +88,7 @@ impl Service {
         &self,
         caller: &Caller,
         mut command: ReleaseCommand,
-        RolloutSettings { deadline_ms, options }: RolloutSettings,
+        RolloutSettings { deadline_ms, options, is_forced }: RolloutSettings,
         replay: Option<ReplayKey>,
     ) -> Result<Revised<api::Release>> {
         let subject = (caller.requester().actor != Actor::Anonymous).then(|| caller.requester().to_string());
@@ -100,6 +102,12 @@ impl Service {
 
         let written = async {
             if let Some(action) = command.action.rollout().cloned() {
+                if matches!(action, RolloutAction::Start { .. })
+                    && !is_forced
+                    && caller.requester().is_enforced
+                {
+                    Box::pin(self.check_voters(caller, &command, replay)).await?;
+                }
                 let author = subject.map(|subject| Author {
                     subject,
                     name: caller.authenticated.name.as_deref().map(str::to_owned),
@@ -119,6 +127,34 @@ impl Service {
             Ok(Revised { value: release_view(&release, self.raft.applied().time), revision })
         });
         audited.finish_release(result)
+    }
+
+    /// Refuses a rollout that would reach its consumers untested.
+    async fn check_voters(
+        &self,
+        caller: &Caller,
+        command: &ReleaseCommand,
+        replay: Option<ReplayKey>,
+    ) -> Result<()> {
+        let ReleaseCommand { namespace, prefix, .. } = command;
+        let status = self
+            .read(caller, ReadMode::Linearizable, GetReleaseStatus(namespace.clone(), prefix.clone()))
+            .await;
+        caller.permit.end_scan();
+        if !status?.value.0.lacks_voter() {
+            return Ok(());
+        }
+        if let Some(replay) = replay {
+            // Apply returns the first result to a retry.
+            self.catch_up(caller).await?;
+            if self.raft.read(|view| view.has_replay(&replay))? {
+                return Ok(());
+            }
+        }
+        Err(ServiceError::NeedsChoice(format!(
+            "no consumer that follows the releases of {prefix:?} has the right `report`, so none would test this one; grant \
+             it to them, or force the rollout"
+        )))
     }
 }
 

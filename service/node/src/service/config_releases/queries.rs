@@ -2,7 +2,7 @@
 
 use holdfast_api::releases as api;
 use holdfast_core::NamespaceName;
-use holdfast_core::access::{Need, Resource, Verb, authorize};
+use holdfast_core::access::Resource;
 use holdfast_core::domain::{ConfigItem, Rejection, Releases};
 use serde::{Deserialize, Serialize};
 
@@ -10,6 +10,7 @@ use super::release_view;
 use crate::service::cluster::AsJson;
 use crate::service::read::StateAt;
 use crate::service::request::AccessRequest;
+use crate::service::secrets::{ValueVisitor, visit_items};
 use crate::service::{Query, Result, SMALL_BYTES_MAX, Service};
 
 /// A release and its items.
@@ -18,7 +19,8 @@ pub(super) type ReleaseContents = (AsJson<api::Release>, Vec<ConfigItem>);
 impl StateAt<'_> {
     pub(super) fn check_reads(&self, namespace: &NamespaceName, prefix: &str) -> Result<()> {
         let Some((policy, reader)) = self.restricted_reader() else { return Ok(()) };
-        Ok(authorize(policy, reader, &[Need::prefix(namespace, Verb::Read, Resource::Keys, prefix)])?)
+        let request = AccessRequest::Prefix(namespace, Resource::Keys, prefix);
+        Ok(self.service.check_request(self.view, policy, reader, &request)??)
     }
 
     pub(super) fn status(
@@ -62,6 +64,7 @@ pub struct GetRelease {
 
 impl Query for GetRelease {
     type Output = ReleaseContents;
+    const HAS_VALUES: bool = true;
 
     fn is_scan(&self, node: &Service) -> bool {
         let releases =
@@ -79,6 +82,10 @@ impl Query for GetRelease {
         let release = releases.named(Some(&self.name)).map_err(Rejection::Release)?;
         release.prefixes.iter().try_for_each(|prefix| state.check_reads(&self.namespace, prefix))?;
         Ok((AsJson(release_view(release, state.now)), state.view.release_items(release)?))
+    }
+
+    fn visit_values(&self, result: &mut Self::Output, visit: &mut ValueVisitor<'_>) {
+        visit_items(&mut result.1, visit);
     }
 }
 

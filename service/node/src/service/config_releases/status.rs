@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_api::releases as api;
 use holdfast_core::access::Resource;
-use holdfast_core::domain::{Cohort, Releases, RolloutEvent, RolloutEventKind};
+use holdfast_core::domain::{Cohort, Releases, RolloutEvent, RolloutEventKind, Secrets};
 use holdfast_core::{LogTime, NamespaceName, Revision};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
@@ -38,7 +38,7 @@ impl Query for GetReleaseStatus {
             namespace,
             releases: state.view.releases(namespace, prefix)?,
             cohort: state.view.rollout_progress(namespace, prefix)?.unwrap_or_default().cohort,
-            secrets: state.view.secret_prefixes(namespace)?,
+            secrets: state.service.secrets(state.view, namespace)?,
             compacted: state.view.compacted_revision(namespace)?,
             extents: BTreeMap::new(),
         };
@@ -74,8 +74,8 @@ impl Query for GetReleaseStatus {
         }
         // A sidecar continues what the init container of its name has begun.
         let following: BTreeSet<_> =
-            consumers.iter().filter(|it| !it.report.once).map(|it| it.rank).collect();
-        consumers.retain(|it| !(it.report.once && following.contains(&it.rank)));
+            consumers.iter().filter(|it| !it.report.once).map(|it| (it.rank, it.has_vote)).collect();
+        consumers.retain(|it| !(it.report.once && following.contains(&(it.rank, it.has_vote))));
         status.consumers = consumers.iter().map(|it| viewer.view(it)).collect::<Result<_>>()?;
         status
             .consumers
@@ -111,7 +111,7 @@ struct ConsumerViewer<'a> {
     namespace: &'a NamespaceName,
     releases: Releases,
     cohort: Cohort,
-    secrets: BTreeSet<String>,
+    secrets: Secrets,
     compacted: Revision,
     /// The number of keys under each prefix that was looked up, and the newest revision of them.
     extents: BTreeMap<String, (u64, Revision)>,
@@ -128,6 +128,7 @@ impl ConsumerViewer<'_> {
         view.once = report.once;
         view.follows_keys = !report.released;
         if report.released {
+            view.lacks_vote = !consumer.has_vote;
             let assigned =
                 places::assigned(&self.releases, &self.cohort, consumer.rank, report).map(Revision::as_u64);
             view.release =
@@ -171,13 +172,10 @@ impl ConsumerViewer<'_> {
             let released = kept().filter(|_| consumer.report.released).flat_map(|release| &release.prefixes);
             released.chain(&consumer.report.prefixes).collect()
         };
-        let has_secrets = |layer: &str| {
-            self.secrets.iter().any(|secret| secret.starts_with(layer) || layer.starts_with(secret))
-        };
         Some(String::from(
             if layers.iter().any(|layer| self.state.check_reads(self.namespace, layer).is_err()) {
                 "see its log; the error may quote a prefix that you may not read"
-            } else if layers.iter().any(|layer| has_secrets(layer)) {
+            } else if layers.iter().any(|layer| self.secrets.touch(layer)) {
                 "see its log; the error may quote a secret value"
             } else {
                 error

@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use holdfast_core::access::{Requester, authorize};
+use holdfast_core::access::{Checked, Requester, authorize};
 use holdfast_core::domain::{
     Command, EtcdCommand, EtcdOp, EtcdOutcome, EtcdRange, EtcdResult, EtcdTxn, RangeResult, ReadBudget,
     Rejection, Success, Tables, View,
@@ -21,9 +21,10 @@ pub use self::cluster::{EtcdMember, EtcdStatus};
 pub use self::leases::{GetLease, LeaseInfo, ListLeases};
 pub use self::locks::ListEtcdLocks;
 use crate::service::request::AccessRequest;
+use crate::service::secrets::SecretGuard;
 use crate::service::write::Propose;
 use crate::service::{Api, Caller, Meter, ReadMode, Result, Revised, Service, ServiceError, Share};
-use crate::watch::{EtcdWatch, EtcdWatcher, EtcdWatchers, StreamPermit};
+use crate::watch::{EtcdEvent, EtcdWatch, EtcdWatcher, EtcdWatchers, StreamPermit};
 
 /// The work that a read may do on an async worker. A larger one starts again as a scan.
 const INLINE_BUDGET: ReadBudget = ReadBudget { keys: 512, bytes: 2 << 20 };
@@ -128,6 +129,18 @@ impl ResultRead {
 
 fn has_only_plain_puts(txn: &EtcdTxn) -> bool {
     txn.success.iter().chain(&txn.failure).all(|op| matches!(op, EtcdOp::Put(put) if !put.prev_kv))
+}
+
+/// Checks the values that the ranges of a transaction have read. A previous value needs the right to write, which includes it.
+fn check_ranges(guard: &SecretGuard<'_>, txn: &EtcdTxn, result: &EtcdResult) -> Checked {
+    let EtcdResult::Txn(succeeded, results) = result else { return Ok(()) };
+    txn.branch(*succeeded).iter().zip(results).try_for_each(|pair| match pair {
+        (EtcdOp::Txn(nested), result) => check_ranges(guard, nested, result),
+        (EtcdOp::Range(range), EtcdResult::Range(_, RangeResult { items, .. })) if !range.keys_only => {
+            items.iter().try_for_each(|item| guard.check(&item.key))
+        }
+        _ => Ok(()),
+    })
 }
 
 fn with_size(result: Revised<EtcdResult>) -> (Revised<EtcdResult>, usize) {
@@ -257,7 +270,11 @@ impl Service {
             caller.permit.end_scan();
             found
         });
-        reading.await
+        let result = reading.await?;
+        self.check_values(caller.requester(), &read.namespace, |guard| {
+            guard.check_etcd_txn(&read.txn).and_then(|()| check_ranges(guard, &read.txn, &result.value))
+        })?;
+        Ok(result)
     }
 
     /// Resolves when the credential of a stream or a long wait expires, is revoked, or leaves the admin token file.
@@ -284,8 +301,17 @@ impl Service {
         revision: Revision,
         is_physical: bool,
     ) -> Result<Revision> {
-        let applied =
-            self.etcd_write(caller, EtcdCommand::Compact { namespace: namespace.clone(), revision }).await?;
+        let compact = Command::Etcd(EtcdCommand::Compact { namespace: namespace.clone(), revision });
+        // The mode may have been chosen or reset on another node just now.
+        Box::pin(self.apply_committed(caller)).await?;
+        if self.raft.read(|view| view.lacks_compaction_mode(&namespace))? {
+            self.require(caller, AccessRequest::Write(&compact)).await?;
+            return Err(ServiceError::NeedsChoice(format!(
+                "Compact would keep the old values, because REST may share their history; choose with `holdfast config \
+                 retention -n {namespace} --etcd-compact free`, or `keep`"
+            )));
+        }
+        let applied = self.write_and_apply(caller, compact).await?;
         if is_physical {
             let unfinished = |_| {
                 ServiceError::unknown("the compaction was applied, but has not freed all versions yet", false)
@@ -341,7 +367,7 @@ impl Service {
         let caller = caller.authenticated.clone();
         let watched = watch.clone();
         let mut checked_at = None;
-        let check = Box::new(move || {
+        let check = Box::new(move |events: &[EtcdEvent]| {
             // The watcher counts for the node and the account as long as it has this check.
             let _counted = (&permit, &share);
             service.recheck(&caller)?;
@@ -349,7 +375,15 @@ impl Service {
             if caller.requester.is_enforced && std::mem::replace(&mut checked_at, policy) != policy {
                 service.decide(&caller.requester, &AccessRequest::EtcdWatch(&watched))??;
             }
-            Ok(())
+            if events.is_empty() {
+                return Ok(());
+            }
+            service.check_values(&caller.requester, &watched.namespace, |guard| {
+                let mut with_values = events
+                    .iter()
+                    .filter(|event| event.previous.is_some() || event.key_and_item().1.is_some());
+                with_values.try_for_each(|event| guard.check(event.key_and_item().0))
+            })
         });
         let replaced = self.feed.replaced();
         self.read_state(None, |state| EtcdWatcher::new(state.view, watch.clone(), replaced, check, budget))

@@ -162,7 +162,8 @@ impl Service {
                 });
                 Ok((workers.validate(vec![schema], values, VIOLATIONS_MAX + 1)?, page.next))
             });
-            let (found, next) = checked.await?;
+            let (mut found, next) = checked.await?;
+            self.hide_secrets(namespace, &mut found)?;
             violations.extend(found);
             if violations.len() > VIOLATIONS_MAX {
                 violations.truncate(VIOLATIONS_MAX);
@@ -174,6 +175,16 @@ impl Service {
             after = next;
         }
         Ok(false)
+    }
+
+    /// Removes the details of the mistakes in stored values that are secret, because they can quote the names of members.
+    fn hide_secrets(&self, namespace: &NamespaceName, violations: &mut [Violation]) -> Result<()> {
+        let secrets = self.raft.read(|view| self.secrets(view, namespace))?;
+        for violation in violations.iter_mut().filter(|it| secrets.cover(it.key.as_str())) {
+            violation.pointer.clear();
+            "the value is secret, so its mistake is not shown".clone_into(&mut violation.message);
+        }
+        Ok(())
     }
 
     /// Returns whether a schema may apply to a value of the command. It costs one point read.
@@ -205,7 +216,7 @@ impl Service {
         };
         for _ in 0..VALIDATIONS_MAX {
             let Validation { schemas, at, violation } = self.validate(namespace, command.clone()).await?;
-            let Some(violation) = violation else {
+            let Some(mut violation) = violation else {
                 match propose(at).await {
                     Err(error) if error.is_not_validated() => continue,
                     result => return result,
@@ -225,6 +236,9 @@ impl Service {
                 }
             }
             if current == schemas {
+                if matches!(command.inner(), Command::RollbackConfig(_) | Command::RollbackPrefix(_)) {
+                    self.hide_secrets(namespace, std::slice::from_mut(&mut violation))?;
+                }
                 return Err(ServiceError::SchemaViolation(Box::new(violation)));
             }
         }

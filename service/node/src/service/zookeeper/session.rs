@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use holdfast_core::access::{Requester, Resource};
+use holdfast_core::access::Requester;
 use holdfast_core::domain::{
     Command, Rejection, SessionState, Success, TreeAction, ZnodeAccess, ZnodeEvent, ZnodeOp, ZnodeOutcome,
     ZnodeRead, ZnodeView,
 };
 use holdfast_core::znode::{Acl, Code, Identity};
-use holdfast_core::{NamespaceName, Revision, SessionId};
+use holdfast_core::{ConfigKey, NamespaceName, Revision, SessionId};
 use holdfast_runtime::seeded_bugs::{self, SeededBug};
 use tokio_util::sync::CancellationToken;
 
@@ -55,8 +55,19 @@ impl Reads {
     ) -> Result<Option<(ReadResults, usize)>> {
         let mut budget = RESULT_BYTES_MAX;
         let results = service.read_metered(meter, None, |state| {
-            state.read_as(requester, &whole_tree(&self.namespace), |state| {
+            state.read_as(requester, &AccessRequest::Tree(&self.namespace), |state| {
+                let guard = match requester.is_enforced {
+                    true => service.secret_guard(state.view, requester, &self.namespace)?,
+                    false => None,
+                };
                 let read = |(read, path): &(_, String)| {
+                    if let Some(guard) = guard.as_ref().filter(|_| *read == ZnodeRead::Data)
+                        && let Ok(key) =
+                            ConfigKey::from_bytes(if path.is_empty() { b"/" } else { path.as_bytes() })
+                        && guard.check(&key).is_err()
+                    {
+                        return Ok(Err(Code::NO_AUTH));
+                    }
                     Ok(state.view.read_znode(&self.namespace, &self.access, *read, path, &mut budget)?)
                 };
                 self.reads.iter().map(read).collect()
@@ -64,10 +75,6 @@ impl Reads {
         });
         Ok(Some((results?, 2 * (RESULT_BYTES_MAX - budget))))
     }
-}
-
-const fn whole_tree(namespace: &NamespaceName) -> AccessRequest<'_> {
-    AccessRequest::Prefix(namespace, Resource::Keys, "")
 }
 
 impl TreeSession {
@@ -184,7 +191,7 @@ impl TreeSession {
     pub async fn read(&self, caller: &Caller, reads: Vec<(ZnodeRead, String)>) -> Result<ReadResults> {
         let service = &self.service;
         service.recheck(&self.client)?;
-        let audited = service.begin(caller, whole_tree(&self.namespace));
+        let audited = service.begin(caller, AccessRequest::Tree(&self.namespace));
         let reads = &Arc::new(Reads { namespace: self.namespace.clone(), access: self.access(), reads });
 
         let reading = caller.permit.read_result(|_| async move {
@@ -241,7 +248,7 @@ impl TreeSession {
             // A watch outlives the request that set it, so the credential and the policy are checked for every event.
             if self.client.requester.is_enforced {
                 self.service.recheck(&self.client)?;
-                self.service.decide(&self.client.requester, &whole_tree(&self.namespace))??;
+                self.service.decide(&self.client.requester, &AccessRequest::Tree(&self.namespace))??;
             }
             if self.access().check(&event.acl, Acl::READ).is_ok() {
                 return Ok(Some((revision, event)));

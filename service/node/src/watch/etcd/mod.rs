@@ -31,7 +31,7 @@ const INLINE_EVENTS_MAX: usize = 32;
 
 type Result<T> = std::result::Result<T, ServiceError>;
 /// Decides whether the reader may still get an update.
-type UpdateCheck = Box<dyn FnMut() -> Result<()> + Send + Sync>;
+type UpdateCheck = Box<dyn FnMut(&[EtcdEvent]) -> Result<()> + Send + Sync>;
 
 /// The keys and options of a watcher.
 #[derive(Debug, Clone)]

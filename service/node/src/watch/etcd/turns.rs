@@ -116,7 +116,7 @@ impl EtcdWatchers {
             let advanced = watcher.advance(&self.feed, &self.raft, self.progress_at, &mut examined).await;
             // Access is checked after the read, which can wait for long, so that no event is sent after a revocation.
             let (mut events, has_more) =
-                match advanced.and_then(|advanced| (watcher.check)().map(|()| advanced)) {
+                match advanced.and_then(|advanced| (watcher.check)(&advanced.0).map(|()| advanced)) {
                     Ok(advanced) => advanced,
                     Err(error) => {
                         self.remove(id);

@@ -37,7 +37,7 @@ pub(super) fn routes() -> Vec<Route> {
             .response::<NamespaceView>(201, "The namespace was created.", &[golden!("namespace")])
             .response::<NamespaceView>(200, "The namespace already existed.", &[golden!("namespace")]),
         Route::delete(ONE, "deleteNamespace", "Delete an empty namespace")
-            .needs("admin")
+            .administers()
             .about(
                 "A namespace that has keys, claims or active lock delays cannot be deleted. Neither can \
                  `default`.",

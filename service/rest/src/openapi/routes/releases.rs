@@ -22,7 +22,7 @@ pub(super) fn routes() -> Vec<Route> {
     let names = |route: Route| route.queries::<ReleaseQuery>(&["consistency", "min_revision"]);
     vec![
         publishes(Route::post(RELEASES, "createRelease", "Create a release"))
-            .about("Copies the current keys, unless they lack one that a tree schema requires. No consumer gets the release before a rollout.")
+            .about("Copies the current keys, unless they lack one that a tree schema requires. No consumer gets the release before a rollout. `keep` needs the admin token where deleting a release does.")
             .takes::<ReleaseRequest>(json!({ "prefixes": ["app/"], "message": "Raise the timeout" }))
             .errors(&[OutOfRange])
             .adds_data()
@@ -37,6 +37,7 @@ pub(super) fn routes() -> Vec<Route> {
             .errors(&[KeyNotFound])
             .response::<Release>(200, "The release.", &[golden!("release")]),
         publishes(names(Route::delete(RELEASE, "deleteRelease", "Delete a release")))
+            .deletes_history()
             .about(
                 "It must not be in use. The name `*` deletes all releases of the prefix, also those in use.",
             )
@@ -57,7 +58,7 @@ pub(super) fn routes() -> Vec<Route> {
             "Report a consumer, and wait for its release",
         )
         .needs("read keys")
-        .about("A report is safe to repeat. Outside a rollout, it adds no log entry.")
+        .about("A report is safe to repeat. Outside a rollout, it adds no log entry. A rollout counts the consumer only if it has the verb `report`.")
         .takes::<ConsumerReport>(
             json!({ "id": "5f0c1a2b", "name": "web-1", "prefixes": ["app/"], "released": true }),
         )
@@ -74,7 +75,7 @@ pub(super) fn routes() -> Vec<Route> {
             .response::<SecretPrefixes>(200, "The prefixes.", &[golden!("secret_prefixes")]),
         Route::post(SECRETS, "markSecret", "Mark a prefix as secret, or remove the mark")
             .needs("own namespace")
-            .about("The console and the CLI mask its values. The API returns them as before.")
+            .about("The console and the CLI mask its values and their overrides in releases, and the role `viewer` cannot read them.")
             .takes::<SecretMark>(json!({ "prefix": "app/credentials/", "secret": true }))
             .replays()
             .asks_the_leader()

@@ -23,12 +23,13 @@ pub(super) fn routes() -> Vec<Route> {
     };
     vec![
         shows(Route::get(OF_NAMESPACE, "getRetention", "Get the retention of a namespace")).needs("namespace").reads(),
-        changes(Route::post(OF_NAMESPACE, "setRetention", "Change the retention of a namespace")).needs("own namespace"),
-        shows(Route::delete(OF_NAMESPACE, "resetRetention", "Make a namespace inherit the retention of the cluster")).needs("own namespace").asks_the_leader().asks_the_leader(),
+        changes(Route::post(OF_NAMESPACE, "setRetention", "Change the retention of a namespace")).needs("own namespace").deletes_history(),
+        shows(Route::delete(OF_NAMESPACE, "resetRetention", "Make a namespace inherit the retention of the cluster")).needs("own namespace").deletes_history().asks_the_leader().asks_the_leader(),
         shows(Route::get(OF_CLUSTER, "getClusterRetention", "Get the retention of the cluster")).needs("monitor").reads(),
         changes(Route::post(OF_CLUSTER, "setClusterRetention", "Change the retention of the cluster")).administers(),
         Route::post("/v1/namespaces/{namespace}/erase", "erase", "Erase the earlier values of a key or prefix")
             .needs("own namespace")
+            .deletes_history()
             .about(
                 "The values are removed from the history and from later backups, and soon after from the files of each \
                  member. Current values stay. The namespace is compacted up to the revision that replaced the newest erased \

@@ -130,7 +130,7 @@ impl World {
     }
 
     pub(super) fn send(&mut self, report: &ConsumerReport) {
-        self.registry.record(&id().0, report, self.now);
+        self.registry.record(&id().0, report, true, self.now);
     }
 
     /// Makes a leader take over that knows only the replicated state.
@@ -184,7 +184,7 @@ impl World {
             report.failed |= is_tested && process.failures >= HEALTH_FAILURES;
             report.applied = if is_tested && process.is_ill && !report.failed { 0 } else { report.received };
             self.reached.extend(is_tested.then(|| report.name.clone()));
-            self.registry.record(&id().0, report, self.now);
+            self.registry.record(&id().0, report, true, self.now);
         }
     }
 

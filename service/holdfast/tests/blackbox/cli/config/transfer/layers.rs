@@ -61,7 +61,7 @@ async fn secrets_are_masked_until_they_are_asked_for() -> Result<()> {
     shell.text(&config("secret add a/"))?;
     let lines = format!(
         "history a/key -o json,diff a/key {first},diff --prefix a/ {first},rollback --prefix a/ --to {first} --dry-run,diff a/ b/,\
-         promote a/ b/ --dry-run,release diff a/ v1"
+         promote a/ b/ --include-secrets --dry-run,release diff a/ v1"
     );
     for (line, flag) in lines.split(',').flat_map(|line| [(line, ""), (line, " --show-secrets")]) {
         let printed = String::from_utf8(shell.run(&config(&format!("{line}{flag}")))?.stdout)?;

@@ -69,7 +69,7 @@ async fn secret_files_are_private_and_a_new_key_renames_no_variable() -> Result<
     put(&shell, "test/http_proxy", "p")?;
     put(&shell, "test/db/password", "s")?;
     shell.text(&config("secret add test/db/"))?;
-    shell.text(&config("promote test/ app/"))?;
+    shell.text(&config("promote test/ app/ --include-secrets"))?;
     fs::write(scratch.path().join("plain"), "")?;
     sync("files")?;
     assert_eq!([mode("files/http_proxy")?, mode("files/db/password")?], [mode("plain")?, 0o600]);
@@ -80,7 +80,7 @@ async fn secret_files_are_private_and_a_new_key_renames_no_variable() -> Result<
     shell.text(&config(&format!("export app/ prod/ --format dir --to {root}/export")))?;
     assert_eq!([mode("layers/db/password")?, mode("export/db/password")?], [0o600; 2]);
     shell.text(&config("release create app/ prod/"))?;
-    ensure!(shell.text(&config("secret list"))?.contains("prod/db/password"));
+    ensure!(shell.text(&config("secret list"))?.contains("prod/db/"));
     shell.text(&config("release rollout prod/"))?;
     put(&shell, "prod/db/password", "leaked")?;
     let diff = String::from_utf8(shell.run(&config("release diff prod/"))?.stdout)?;

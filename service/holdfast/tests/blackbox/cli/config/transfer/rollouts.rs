@@ -13,7 +13,7 @@ use holdfast_tests::harness::{
 
 use super::layers::config;
 use super::sync::{Running, contains};
-use crate::cli::config::{FAILED, node, put, text};
+use crate::cli::config::{CONFLICT, FAILED, node, put, text};
 
 fn release(shell: &Shell, mode: &str) -> Result<()> {
     put(shell, "app/mode", mode)?;
@@ -194,7 +194,7 @@ async fn a_release_that_fails_its_health_check_is_withdrawn_and_not_cached() -> 
 #[tokio::test]
 async fn an_error_reveals_no_value_that_is_secret_erased_or_unreadable() -> Result<()> {
     let cluster = Cluster::start_secure(1, AccessMode::Enforced).await?;
-    let rules = vec![Rule { verb: Verb::Read, resource: Resource::Keys, name: "app/*".to_owned() }];
+    let rules = vec![Rule { verb: Verb::Report, resource: Resource::Keys, name: "app/*".to_owned() }];
     cluster.put_record(&Role { name: "app".to_owned(), rules, managed_by: None }).await?;
     let admin = cluster.shell()?.with_env("HOLDFAST_TOKEN", cluster.security().admin_token());
     let reader = cluster
@@ -303,7 +303,7 @@ async fn a_job_has_no_child_and_its_exit_code_decides_a_rollout() -> Result<()> 
 }
 
 #[tokio::test]
-async fn once_the_verb_report_is_bound_other_readers_cannot_follow_releases() -> Result<()> {
+async fn a_reader_without_the_verb_report_follows_releases_without_a_vote() -> Result<()> {
     let cluster = Cluster::start_secure(1, AccessMode::Enforced).await?;
     let rules = vec![Rule { verb: Verb::Report, resource: Resource::Keys, name: "app/*".to_owned() }];
     cluster.put_record(&Role { name: "consumer".to_owned(), rules, managed_by: None }).await?;
@@ -318,13 +318,30 @@ async fn once_the_verb_report_is_bound_other_readers_cannot_follow_releases() ->
     let viewer = shell_of("viewer").await?;
     let consumer = shell_of("consumer").await?;
     let scratch = Scratch::new()?;
-    let [folder, log] = ["conf", "log"].map(|name| scratch.path().join(name));
+    let [laptop, log] = ["laptop", "log"].map(|name| scratch.path().join(name));
     release_first(&admin)?;
-    let denied = viewer.run(&config("exec app/ --released -- true"))?;
-    ensure!(String::from_utf8_lossy(&denied.stderr).contains("lacks report"), "{denied:?}");
-    viewer.text(&config("exec app/ -- true"))?;
-    let _counted = Running::sync(&consumer, &folder, &log, &["--released"])?;
-    status_shows(&admin, "1 of 1 up to date").await
+    let picky = ["--released", "--name=laptop", "--check", "grep -v picky {}/mode"];
+    let _follower = Running::sync(&viewer, &laptop, &log, &picky)?;
+    status_shows(&admin, "no vote:    laptop").await?;
+    release(&admin, "untested")?;
+    ensure!(admin.refusal(CONFLICT, &config("release rollout app/"))?.contains("--force"));
+    admin.text(&config("release rollout app/ --force --wait=1m"))?;
+    contains(&laptop.join("mode"), "untested").await?;
+
+    for (role, voter) in [("consumer", consumer), ("user", shell_of("user").await?)] {
+        let folder = scratch.path().join(role);
+        let flags = ["--released", "--name", role, "--check", "grep -v fatal {}/mode"];
+        let voter = Running::sync(&voter, &folder, &log, &flags)?;
+        status_shows(&admin, &format!("\n{role} ")).await?;
+        release(&admin, &format!("picky {role}"))?;
+        admin.text(&config("release rollout app/ --pause 2s --tolerance 0% --wait=1m"))?;
+        status_shows(&admin, "failed").await?;
+        release(&admin, "fatal")?;
+        ensure!(withdrawn(&admin, "--pause 1h")?.contains(&format!("{role} failed")));
+        voter.signal(rustix::process::Signal::TERM)?;
+        status_shows(&admin, "of 1 up to date").await?;
+    }
+    Ok(())
 }
 
 #[tokio::test]

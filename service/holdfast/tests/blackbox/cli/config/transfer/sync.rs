@@ -29,7 +29,7 @@ impl Running {
         Ok(Self(shell.command(&args).stdout(Stdio::null()).stderr(File::create(log)?).spawn()?))
     }
 
-    fn signal(&self, signal: Signal) -> Result<()> {
+    pub(super) fn signal(&self, signal: Signal) -> Result<()> {
         Ok(kill_process(Pid::from_child(&self.0), signal)?)
     }
 }

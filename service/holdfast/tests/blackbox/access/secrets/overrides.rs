@@ -1,0 +1,33 @@
+//! The keys that the layers of releases make secret.
+
+use anyhow::Result;
+use holdfast_tests::harness::{Cluster, Shell};
+use serde_json::json;
+
+#[tokio::test]
+async fn a_key_is_secret_if_it_replaces_a_secret_one_at_above_or_below_its_name() -> Result<()> {
+    let cluster = Cluster::start(1).await?;
+    let shell = Shell::at(&cluster.endpoints())?;
+    // The keys, the mark, the layers of each release, and the prefixes that become secret.
+    let cases = [
+        ("a/x b/y", "a/db/password", "a/ b/", "b/db/password"),
+        ("a/x b/y", "b/y", "a/ b/", ""),
+        ("a/x b/db", "a/db/password", "a/ b/", "b/db"),
+        ("a/x a/y b/z", "a/", "a/ b/", "b/x b/y"),
+        ("a/x b/y c/z", "a/x", "a/ b/,b/ c/", "b/x c/x"),
+        ("a/x a/b/y", "a/x", "a/ a/b/", "a/b/x"),
+    ];
+    for (number, (keys, mark, releases, overrides)) in cases.into_iter().enumerate() {
+        let namespace = format!("case-{number}");
+        shell.text(&["namespace", "create", &namespace])?;
+        let config =
+            |line: String| shell.json(&Vec::from_iter(format!("config {line} -n {namespace}").split(' ')));
+        keys.split(' ').try_for_each(|key| config(format!("put {key} value")).map(drop))?;
+        releases.split(',').try_for_each(|layers| config(format!("release create {layers}")).map(drop))?;
+        shell.text(&["config", "secret", "add", mark, "-n", &namespace])?;
+        let mut expected = Vec::from_iter(overrides.split_whitespace().chain([mark]));
+        expected.sort_unstable();
+        assert_eq!(config("secret list".to_owned())?["prefixes"], json!(expected), "{mark} in {releases}");
+    }
+    Ok(())
+}
