@@ -15,7 +15,7 @@ pub fn trust_config_map(cluster: &str, namespace: &str) -> String {
     format!("{cluster}.{namespace}.holdfast")
 }
 
-/// Grants a role, or a list of rules, to subjects in a Holdfast cluster that has `spec.security`.
+/// Grants a role, or a list of rules, to subjects in a secured Holdfast cluster.
 #[derive(CustomResource, JsonSchema, Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[kube(
     group = "holdfast.dev",
@@ -27,7 +27,7 @@ pub fn trust_config_map(cluster: &str, namespace: &str) -> String {
     category = "holdfast",
     namespaced,
     cel,
-    doc = "Grants a role, or a list of rules, to subjects in a Holdfast cluster that has spec.security.",
+    doc = "Grants a role, or a list of rules, to subjects in a secured Holdfast cluster.",
     status = "HoldfastAccessStatus",
     derive = "PartialEq",
     printcolumn(name = "Cluster", type_ = "string", json_path = ".spec.clusterRef"),
@@ -179,7 +179,7 @@ pub struct HoldfastAccessStatus {
     ///   the subject and the expiry of the certificate.
     /// - `ClusterNotFound`: The HoldfastCluster does not exist, or this operator
     ///   does not watch its namespace.
-    /// - `ClusterOpen`: The cluster has no `spec.security`.
+    /// - `ClusterOpen`: The cluster is open.
     /// - `ClusterUnavailable`: The policy cannot be read or written now. An earlier
     ///   version of the grant stays in effect. The operator retries. On a standby,
     ///   the active region does not grant these rights.

@@ -98,8 +98,8 @@ pub struct ValueSource {
     /// Key of a ConfigMap in the same namespace.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub config_map_key_ref: Option<KeyRef>,
-    /// Key of a Secret in the same namespace. Once written, the value is readable
-    /// by every client that can reach the Holdfast cluster.
+    /// Key of a Secret in the same namespace. The operator marks the Holdfast key as
+    /// secret before it writes the value. In an open cluster, any client can read it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub secret_key_ref: Option<KeyRef>,
 }

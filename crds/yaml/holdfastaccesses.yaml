@@ -33,10 +33,10 @@ spec:
     name: v1alpha1
     schema:
       openAPIV3Schema:
-        description: Grants a role, or a list of rules, to subjects in a Holdfast cluster that has spec.security.
+        description: Grants a role, or a list of rules, to subjects in a secured Holdfast cluster.
         properties:
           spec:
-            description: Grants a role, or a list of rules, to subjects in a Holdfast cluster that has `spec.security`.
+            description: Grants a role, or a list of rules, to subjects in a secured Holdfast cluster.
             properties:
               certificate:
                 description: |-
@@ -179,7 +179,7 @@ spec:
                     the subject and the expiry of the certificate.
                   - `ClusterNotFound`: The HoldfastCluster does not exist, or this operator
                     does not watch its namespace.
-                  - `ClusterOpen`: The cluster has no `spec.security`.
+                  - `ClusterOpen`: The cluster is open.
                   - `ClusterUnavailable`: The policy cannot be read or written now. An earlier
                     version of the grant stays in effect. The operator retries. On a standby,
                     the active region does not grant these rights.

@@ -56,9 +56,6 @@ operator:
 # HoldfastAccess resources.
 watchNamespaces: []
 
-# Refuse to bootstrap a cluster that has no `spec.security`. Existing clusters are not affected.
-requireSecurity: false
-
 rbac:
   # Let the operator read the cluster-scoped Nodes, PersistentVolumes and StorageClasses, and patch PersistentVolumes
   # (for `spec.storage.onScaleIn: RetainVolume`). If false, members whose Kubernetes node was deleted are reported but
@@ -82,8 +79,8 @@ crds:
 cluster:
   enabled: false
   name: holdfast
-  # The HoldfastCluster spec; see `kubectl explain holdfastcluster.spec`. For TLS and access control, set
-  # `security: {mode: Enforced}`.
+  # The HoldfastCluster spec; see `kubectl explain holdfastcluster.spec`. Without `security`, a new cluster requires
+  # TLS and enforces access control, and a running one keeps its mode.
   spec: {}
 
 # Keep one operator pod running while Kubernetes nodes are drained. Applies only if `operator.replicas` is above 1.
@@ -97,7 +94,7 @@ podDisruptionBudget:
 networkPolicy:
   enabled: false
   # Sources allowed to reach the APIs (ports 7700, 2379 and 2181), in the format of a NetworkPolicy's `from`; all if empty.
-  # For a cluster without `spec.security`, this is the only protection of its locks and keys.
+  # For an open cluster, this is the only protection of its locks and keys.
   clients: []
   # Clusters with other clients, in any existing namespace: `{namespace: data, name: prod, clients: [...]}`.
   clusters: []

@@ -89,9 +89,6 @@ pub struct RunArgs {
     /// ConfigMap in the operator's namespace whose cluster.yaml key holds a HoldfastCluster to apply
     #[arg(long, env = "HOLDFAST_OPERATOR_FIRST_CLUSTER", value_name = "NAME")]
     first_cluster: Option<String>,
-    /// Create only clusters that have spec.security; existing open clusters keep running
-    #[arg(long, env = "HOLDFAST_OPERATOR_REQUIRE_SECURITY")]
-    pub(crate) require_security: bool,
     /// Give each cluster a NetworkPolicy with these rules: `{"ingress": [RULE], "clusters": {"NAMESPACE/NAME": [RULE]}}`
     #[arg(long, env = "HOLDFAST_OPERATOR_NETWORK_POLICY", value_name = "JSON")]
     pub(crate) network_policy: Option<NetworkRules>,

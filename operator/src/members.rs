@@ -15,6 +15,7 @@ use kube::api::ListParams;
 use kube::{Api, ResourceExt};
 
 use crate::cluster::build::mode_of;
+use crate::cluster::security::goal;
 use crate::kubernetes::{CallError, failed};
 
 /// The members' REST port.
@@ -179,7 +180,7 @@ pub(crate) async fn cluster_urls(
     let namespace = cluster.namespace().unwrap_or_default();
     let security = security_status(cluster);
     // The status may be lost, or older than the spec.
-    if serves_tls(cluster) || (security.is_none() && cluster.spec.security.is_none()) {
+    if serves_tls(cluster) || (security.is_none() && goal::is_open(cluster)) {
         return Ok(vec![service_url(&name, &namespace, serves_tls(cluster))]);
     }
     let pods: Api<Pod> = Api::namespaced(kube.clone(), &namespace);
@@ -230,7 +231,7 @@ pub(crate) fn serves_tls(cluster: &HoldfastCluster) -> bool {
     security_status(cluster).is_some_and(|security| security.serves_tls)
 }
 
-/// Whether a secured cluster has been open.
+/// Whether a secured cluster was founded open.
 pub(crate) fn began_open(cluster: &HoldfastCluster) -> bool {
     security_status(cluster).is_some_and(|security| security.began_open)
 }

@@ -11,8 +11,8 @@ pub use crate::backup_store::FromBackup;
 pub use encryption::{EncryptionSpec, EncryptionStatus};
 pub use recovery::{RecoveryPhase, RecoverySpec, RecoveryStatus};
 pub use security::{
-    CaRotationStatus, CaRotationStep, ClientCaSpec, IssuerRef, IssuerSpec, SecurityMode, SecuritySpec,
-    SecurityStatus, TenantQuota, TlsSpec, TokenReplacement,
+    CaRotationStatus, CaRotationStep, ClientCaSpec, IssuerRef, IssuerSpec, ModeSpec, SecurityMode,
+    SecuritySpec, SecurityStatus, TenantQuota, TlsSpec, TokenReplacement,
 };
 pub use spec::{
     BootstrapSpec, Deletion, EtcdSpec, HoldfastCluster, HoldfastClusterSpec, ImageSpec, IpFamily,

@@ -10,8 +10,10 @@ use serde::{Deserialize, Serialize};
 pub struct SecuritySpec {
     /// `Enforced` requires TLS and denies every request that no binding allows.
     /// `Permissive` also accepts plain HTTP and only reports what it would deny; it
-    /// is for migrating the clients of an open cluster, and protects no data.
-    pub mode: SecurityMode,
+    /// is for migrating the clients of an open cluster, and protects no data. With
+    /// `Open`, any client that reaches the cluster can read and change everything,
+    /// without TLS, and the other fields have no effect.
+    pub mode: ModeSpec,
     /// Kubernetes namespaces whose ServiceAccounts get the role `user` in the
     /// Holdfast namespace of the same name, or `["*"]` for all that the operator
     /// watches, except those named like the namespace of the etcd or ZooKeeper API.
@@ -49,11 +51,15 @@ const fn default_outage_grace_hours() -> i32 {
 }
 
 impl SecuritySpec {
-    /// Returns the spec that sets only the mode.
+    /// Returns the spec that sets only the mode, where `None` is open.
     #[must_use]
-    pub fn new(mode: SecurityMode) -> Self {
+    pub fn new(mode: Option<SecurityMode>) -> Self {
         Self {
-            mode,
+            mode: match mode {
+                None => ModeSpec::Open,
+                Some(SecurityMode::Permissive) => ModeSpec::Permissive,
+                Some(SecurityMode::Enforced) => ModeSpec::Enforced,
+            },
             tenants: Vec::new(),
             tenant_quota: None,
             tls: TlsSpec::default(),
@@ -61,6 +67,29 @@ impl SecuritySpec {
             client_certificates: false,
             issuers: Vec::new(),
             outage_grace_hours: default_outage_grace_hours(),
+        }
+    }
+}
+
+/// Access mode that a cluster is to have.
+#[derive(JsonSchema, Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ModeSpec {
+    /// There is no TLS, and clients are not authenticated.
+    Open,
+    /// TLS and plain HTTP are accepted, and the policy is not enforced.
+    Permissive,
+    /// TLS is required, and the policy is enforced.
+    Enforced,
+}
+
+impl ModeSpec {
+    /// Returns the mode of a secured cluster, or `None` for `Open`.
+    #[must_use]
+    pub const fn secured(self) -> Option<SecurityMode> {
+        match self {
+            Self::Open => None,
+            Self::Permissive => Some(SecurityMode::Permissive),
+            Self::Enforced => Some(SecurityMode::Enforced),
         }
     }
 }
@@ -209,7 +238,7 @@ pub struct SecurityStatus {
     pub mode: Option<SecurityMode>,
     /// True if every member serves TLS.
     pub serves_tls: bool,
-    /// True if the cluster has been open. Its trust ConfigMaps then name no
+    /// True if the cluster was founded open. Its trust ConfigMaps then name no
     /// Holdfast namespace, so that clients keep the one that they use.
     pub began_open: bool,
     /// True once the issuer keys, bindings and trust ConfigMaps have first been in

@@ -47,7 +47,7 @@ use crate::cluster::{EncryptionSpec, HoldfastClusterStatus, RecoverySpec, Securi
     validation = Rule::new("self.metadata.name.matches('^[a-z]([-a-z0-9]*[a-z0-9])?$')").message("name must be a valid Service name: it must start with a letter and contain no dots")
 )]
 #[serde(rename_all = "camelCase", default)]
-#[schemars(extend("x-kubernetes-validations" = [{"rule": "has(self.bootstrap) == has(oldSelf.bootstrap) && (!has(self.bootstrap) || self.bootstrap == oldSelf.bootstrap)", "message": "bootstrap is immutable"}, {"rule": "has(self.standby) || !has(oldSelf.standby)", "message": "standby cannot be removed"}]))]
+#[schemars(extend("x-kubernetes-validations" = [{"rule": "has(self.bootstrap) == has(oldSelf.bootstrap) && (!has(self.bootstrap) || self.bootstrap == oldSelf.bootstrap)", "message": "bootstrap is immutable"}, {"rule": "has(self.standby) || !has(oldSelf.standby)", "message": "standby cannot be removed"}, {"rule": "has(self.security) || !has(oldSelf.security)", "message": "security cannot be removed; to open the cluster, set its mode to Open"}]))]
 pub struct HoldfastClusterSpec {
     /// Number of voting members: 1, 3, 5 or 7. Three members tolerate one failure,
     /// five tolerate two and seven tolerate three.
@@ -100,9 +100,9 @@ pub struct HoldfastClusterSpec {
     /// Initial data of the cluster. If omitted, the cluster starts empty. Immutable.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub bootstrap: Option<BootstrapSpec>,
-    /// TLS, authentication and authorization. If omitted, the cluster is open:
-    /// any client that reaches it can read and change everything. Adding or removing it, or
-    /// changing its mode, restarts the members one at a time.
+    /// TLS, authentication and authorization. If omitted, a new, empty cluster is enforced, and a
+    /// running one keeps its mode. A new cluster needs it with `bootstrap`, `storage.adoptExisting`
+    /// or `standby`. It cannot be removed. Changing the mode restarts the members one at a time.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub security: Option<SecuritySpec>,
     /// The etcd v3 API, on port 2379 of the Service. Changing it restarts the members one at a time.

@@ -228,7 +228,7 @@ pub struct HoldfastClusterStatus {
     /// - `Enforced` (True): They do.
     /// - `ClientsOpen` (False): Members authenticate each other and admin requests
     ///   need a token, but clients are not authenticated and only gossip is
-    ///   encrypted. Set `spec.security`.
+    ///   encrypted. Set `spec.security.mode`.
     /// - `Permissive` (False): A member does not enforce the policy.
     /// - `ZookeeperPlaintext` (False): `spec.zookeeper.allowPlaintext` is set, or a
     ///   member still runs with it.
@@ -573,8 +573,6 @@ pub struct BlockedBy {
     ///   certificate. Running members keep the one that they have.
     /// - `Retired`: Another cluster has replaced this one. Make this one its standby,
     ///   or delete it.
-    /// - `SecurityRequired`: The operator creates no open clusters. Set
-    ///   `spec.security`.
     /// - `ApiUnavailable`: The etcd or ZooKeeper API is enabled, but has refused all
     ///   clients for 30 seconds. The message gives the cause.
     /// - `EncryptionKeyMissing`: A member could not start with the present encryption

@@ -219,6 +219,14 @@ fn of_clusters() -> Vec<RuleCase> {
             invalid: vec![named("prod")],
         },
         RuleCase {
+            message: "security cannot be removed; to open the cluster, set its mode to Open",
+            field: "spec",
+            validate: validate::<HoldfastCluster>,
+            before: Some(with("security", json!({"mode": "Enforced"}))),
+            valid: vec![with("security", json!({"mode": "Open"}))],
+            invalid: vec![named("prod")],
+        },
+        RuleCase {
             message: "className is immutable",
             field: "spec.storage",
             validate: validate::<HoldfastCluster>,

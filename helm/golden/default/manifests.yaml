@@ -62,7 +62,7 @@ rules:
   - apiGroups: [""]
     resources: [services]
     verbs: [get, list, watch, create, patch]
-  # Secrets are updated only for clusters with `spec.security`: certificates and the admin token. `patch` sets
+  # Secrets are updated only for secured clusters: certificates and the admin token. `patch` sets
   # `spec.labels`. The operator watches the metadata of its own Secrets. Those that other resources refer to are read by
   # name and polled, so a change is picked up within a minute.
   - apiGroups: [""]

@@ -442,7 +442,7 @@ rules:
   - apiGroups: [""]
     resources: [services]
     verbs: [get, list, watch, create, patch]
-  # Secrets are updated only for clusters with `spec.security`: certificates and the admin token. `patch` sets
+  # Secrets are updated only for secured clusters: certificates and the admin token. `patch` sets
   # `spec.labels`. The operator watches the metadata of its own Secrets. Those that other resources refer to are read by
   # name and polled, so a change is picked up within a minute.
   - apiGroups: [""]
@@ -1099,8 +1099,8 @@ spec:
     rules:
     - alert: HoldfastClusterOpen
       annotations:
-        description: Its `Secured` condition has the cause. Unless `spec.security.mode`
-          is `Enforced`, any client can read and write every key and acquire every lock.
+        description: Its `Secured` condition has the cause. Unless its mode is `Enforced`,
+          any client can read and write every key and acquire every lock.
         runbook_url: https://docs.example.com/holdfast/runbooks.md#holdfastclusteropen
         summary: Cluster {{ $labels.namespace }}/{{ $labels.cluster }} is not secured.
       expr: holdfast_cluster_secured == 0
@@ -1136,7 +1136,7 @@ spec:
         runbook_url: https://docs.example.com/holdfast/runbooks.md#holdfastneedssomebody
         summary: 'The guard {{ $labels.guard }} blocks at least one cluster and needs
           user action (occurrences: {{ $value }}).'
-      expr: holdfast_operator_holds{guard=~"InvalidSpec|OwnedByOtherOperator|KeysMissing|ForeignData|AllDataLost|QuorumLost|UpdateStalled|ManualRepair|ClaimTerminating|VolumeExpansion|RestoreFailed|PodBlocked|ApplyFailed|ImageTooOld|CertificateUnavailable|SecurityRequired|ApiUnavailable|EncryptionKeyMissing|NoProgress"}
+      expr: holdfast_operator_holds{guard=~"InvalidSpec|OwnedByOtherOperator|KeysMissing|ForeignData|AllDataLost|QuorumLost|UpdateStalled|ManualRepair|ClaimTerminating|VolumeExpansion|RestoreFailed|PodBlocked|ApplyFailed|ImageTooOld|CertificateUnavailable|ApiUnavailable|EncryptionKeyMissing|NoProgress"}
         > 0
       for: 15m
       labels:
@@ -1249,13 +1249,22 @@ spec:
       image: "registry.example:5000/holdfast@sha256:0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef"
       imagePullPolicy: Always
       command: ["holdfast", "lock", "run", "helm-test", "--wait", "60s", "--", "holdfast", "lock", "get", "helm-test"]
-      env:
-        - name: HOLDFAST_ENDPOINT
-          value: "http://prod.holdfast-system.svc:7700"
+      volumeMounts:
+        - name: holdfast
+          mountPath: /var/run/secrets/holdfast.dev
       securityContext:
         allowPrivilegeEscalation: false
         readOnlyRootFilesystem: true
         capabilities:
           drop:
             - ALL
+  volumes:
+    - name: holdfast
+      projected:
+        sources:
+          - configMap:
+              name: prod.holdfast-system.holdfast
+          - serviceAccountToken:
+              path: token
+              audience: prod.holdfast-system.holdfast
 

@@ -200,7 +200,7 @@ groups:
           severity: warning
         annotations:
           summary: "Cluster {{ $labels.namespace }}/{{ $labels.cluster }} is not secured."
-          description: "Its `Secured` condition has the cause. Unless `spec.security.mode` is `Enforced`, any client can read and write every key and acquire every lock."
+          description: "Its `Secured` condition has the cause. Unless its mode is `Enforced`, any client can read and write every key and acquire every lock."
       - alert: HoldfastQuorumLost
         expr: holdfast_cluster_quorum_margin < 0
         for: 1m
@@ -220,7 +220,7 @@ groups:
           description: "`kubectl holdfast status` shows which member is unhealthy and why."
       - alert: HoldfastNeedsSomebody
         expr: >-
-          holdfast_operator_holds{guard=~"InvalidSpec|OwnedByOtherOperator|KeysMissing|ForeignData|AllDataLost|QuorumLost|UpdateStalled|ManualRepair|ClaimTerminating|VolumeExpansion|RestoreFailed|PodBlocked|ApplyFailed|ImageTooOld|CertificateUnavailable|SecurityRequired|ApiUnavailable|EncryptionKeyMissing|NoProgress"}
+          holdfast_operator_holds{guard=~"InvalidSpec|OwnedByOtherOperator|KeysMissing|ForeignData|AllDataLost|QuorumLost|UpdateStalled|ManualRepair|ClaimTerminating|VolumeExpansion|RestoreFailed|PodBlocked|ApplyFailed|ImageTooOld|CertificateUnavailable|ApiUnavailable|EncryptionKeyMissing|NoProgress"}
           > 0
         for: 15m
         labels:

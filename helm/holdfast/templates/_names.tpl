@@ -48,6 +48,17 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
 {{- end -}}
 {{- end -}}
 
+{{/* Access mode of the first cluster. If the values name none, it is Open only if its StatefulSet exists and is open. */}}
+{{- define "holdfast.firstMode" -}}
+{{- $mode := ((.Values.cluster.spec).security).mode -}}
+{{- if not $mode -}}
+{{- $set := lookup "apps/v1" "StatefulSet" .Release.Namespace .Values.cluster.name -}}
+{{- $isOpen := and (not (empty $set)) (not (contains "--access=" (toJson $set.spec))) -}}
+{{- $mode = ternary "Open" "Enforced" $isOpen -}}
+{{- end -}}
+{{ $mode }}
+{{- end -}}
+
 {{/* Endpoint that `helm test` uses; empty if there is no cluster to test. */}}
 {{- define "holdfast.testEndpoint" -}}
 {{- if .Values.test.endpoint -}}
@@ -64,7 +75,7 @@ http://{{ .Values.cluster.name }}.{{ .Release.Namespace }}.svc:7700
 {{- if regexMatch $service .Values.test.endpoint -}}
 {{ regexReplaceAll $service .Values.test.endpoint "${1}" }}.holdfast
 {{- end -}}
-{{- else if and .Values.cluster.enabled (.Values.cluster.spec).security -}}
+{{- else if and .Values.cluster.enabled (ne (include "holdfast.firstMode" .) "Open") -}}
 {{ .Values.cluster.name }}.{{ .Release.Namespace }}.holdfast
 {{- end -}}
 {{- end -}}

@@ -61,10 +61,6 @@ spec:
             - name: HOLDFAST_OPERATOR_FIRST_CLUSTER
               value: {{ include "holdfast.operator" . }}-first-cluster
             {{- end }}
-            {{- if .Values.requireSecurity }}
-            - name: HOLDFAST_OPERATOR_REQUIRE_SECURITY
-              value: "true"
-            {{- end }}
             {{- if and .Values.networkPolicy.enabled (not .Values.watchNamespaces) }}
             # A chart cannot write policies into namespaces that it does not know.
             - name: HOLDFAST_OPERATOR_NETWORK_POLICY

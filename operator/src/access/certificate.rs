@@ -19,6 +19,7 @@ use sha2::{Digest as _, Sha256};
 use crate::access::key_store;
 use crate::cluster::build::{Overrides, set_labels};
 use crate::cluster::security::client_ca::ClientCa;
+use crate::cluster::security::goal::Goal;
 use crate::kubernetes::{CallError, failed, post_params};
 use crate::members::secret_text;
 
@@ -79,7 +80,7 @@ impl<'a> CertificateIssuer<'a> {
         cluster: &'a HoldfastCluster,
         trusted: Option<&'a str>,
     ) -> Result<Self, NotIssued> {
-        if !cluster.spec.security.as_ref().is_some_and(|security| security.client_certificates) {
+        if !Goal::of(cluster).security().is_some_and(|security| security.client_certificates) {
             return Err(NotIssued::Unavailable(
                 "the cluster lacks spec.security.clientCertificates: true".to_owned(),
             ));

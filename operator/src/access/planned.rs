@@ -10,6 +10,7 @@ use crate::access::observe::{self, AccessList, TenantNamespace};
 use crate::access::plan::{PlanInputs, PolicyPlan, Region, plan};
 use crate::access::records::Policy;
 use crate::access::{ClusterKey, apply, certificate};
+use crate::cluster::security::goal::Goal;
 use crate::cluster::{effects, last_valid};
 use crate::controller::ControllerContext;
 use crate::members::began_open;
@@ -32,7 +33,7 @@ impl PlannedPolicy {
         problems: &mut Vec<String>,
     ) -> Result<Self, String> {
         let key = ClusterKey::of_cluster(cluster);
-        let security = cluster.spec.security.as_ref().ok_or("the cluster has no spec.security")?;
+        let security = &Goal::of(cluster).security().ok_or("the cluster is open")?;
         let current = apply::read(client).await.map_err(|error| error.to_string())?;
         let namespaces = observe::tenants(context, &key, &security.tenants, problems).await;
         let namespaces = namespaces.map_err(|error| error.to_string())?;

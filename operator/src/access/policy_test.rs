@@ -60,7 +60,7 @@ impl TestCluster {
     fn new(tenants: &[&str]) -> Self {
         let tenants = tenants.iter().map(|&tenant| tenant.to_owned()).collect();
         let mut cluster = Self {
-            security: SecuritySpec { tenants, ..SecuritySpec::new(SecurityMode::Enforced) },
+            security: SecuritySpec { tenants, ..SecuritySpec::new(Some(SecurityMode::Enforced)) },
             api_namespaces: BTreeSet::new(),
             namespaces: BTreeMap::new(),
             accesses: AccessList::default(),

@@ -18,6 +18,7 @@ use crate::access::planned::PlannedPolicy;
 use crate::access::records::Origin;
 use crate::access::trust::{TrustMaps, trusted_cas};
 use crate::access::{ClusterKey, INCOMPLETE, standby};
+use crate::cluster::security::goal;
 use crate::condition::{ConditionStatus, ConditionValue, reason_of, set_condition, set_stalled};
 use crate::controller::{ControllerContext, publish_event};
 use crate::kubernetes::{CallError, failed, now, post_params};
@@ -78,8 +79,7 @@ impl AccessReconciler {
             let clusters: Api<HoldfastCluster> = Api::namespaced(context.kube.clone(), namespace);
             cluster = clusters.get_opt(name).await.map_err(failed("read the HoldfastCluster"))?;
         }
-        let is_secured =
-            cluster.as_ref().is_some_and(|found| found.spec.security.is_some() || serves_tls(found));
+        let is_secured = cluster.as_ref().is_some_and(|found| !goal::is_open(found) || serves_tls(found));
         if is_secured && self.has_other_owner(key).await? {
             return Ok(Requeue::Periodically);
         }
@@ -87,7 +87,7 @@ impl AccessReconciler {
         let cluster = match cluster {
             Some(cluster) if is_secured => cluster,
             Some(_) => {
-                let message = format!("the cluster {namespace}/{name} has no spec.security");
+                let message = format!("the cluster {namespace}/{name} is open");
                 return Ok(Box::pin(self.clean_up(key, &accesses, CLUSTER_OPEN, &message)).await);
             }
             None => {
@@ -162,7 +162,7 @@ impl AccessReconciler {
         // Before the bootstrap the Service may not exist, and DNS would cache that for 30 seconds.
         let is_member = cluster.status.as_ref().is_some_and(|status| status.cluster_id.is_some());
         let is_standby = cluster.spec.standby.is_some() && !is_member && is_available(cluster);
-        let is_serving = serves_tls(cluster) && (is_member || is_standby) && cluster.spec.security.is_some();
+        let is_serving = serves_tls(cluster) && (is_member || is_standby) && !goal::is_open(cluster);
         let Some(ca) = ca.as_ref().filter(|_| is_serving) else {
             let cause = "the members are starting, or changing their access mode";
             self.report_unavailable(accesses, &issuer, cause, problems).await;

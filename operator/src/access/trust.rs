@@ -87,7 +87,7 @@ pub(super) struct TrustMaps<'a> {
     name: String,
     /// By namespace.
     existing: BTreeMap<String, ConfigMap>,
-    /// Whether the policy records that the cluster has been open. Until it is read, the ConfigMaps show that.
+    /// Whether the policy records that the cluster was founded open. Until it is read, the ConfigMaps show that.
     pub(super) began_open: bool,
 }
 
@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_cluster_that_was_never_open_names_the_holdfast_namespace() {
+    fn only_a_cluster_that_was_founded_secured_names_the_holdfast_namespace() {
         let namespace = |began_open, of| data(&secured(began_open), "CA", of).remove("namespace");
         assert_eq!(namespace(false, "apps").as_deref(), Some("default"));
         assert_eq!(namespace(false, "shop").as_deref(), Some("shop"));

@@ -112,8 +112,7 @@ pub(crate) const fn needs_user_action(guard: Guard) -> bool {
         | Guard::ApiUnavailable
         | Guard::EncryptionKeyMissing
         | Guard::NoProgress
-        | Guard::Retired
-        | Guard::SecurityRequired => true,
+        | Guard::Retired => true,
         Guard::Paused
         | Guard::Unreachable
         | Guard::InFlight
@@ -488,7 +487,7 @@ impl<'a> ConditionInputs<'a> {
             );
         }
         let message = "members authenticate each other and admin requests need a token, but clients are not \
-             authenticated and only gossip is encrypted; set spec.security, or use a NetworkPolicy to \
+             authenticated and only gossip is encrypted; set spec.security.mode, or use a NetworkPolicy to \
              restrict port 7700 to trusted pods";
         value(ConditionStatus::False, "ClientsOpen", message)
     }

@@ -29,8 +29,6 @@ pub(crate) struct ClusterContext {
     pub(crate) namespaces: Vec<String>,
     /// The default image of members.
     pub(crate) image: ImageSpec,
-    /// Whether only secured clusters are bootstrapped.
-    pub(crate) requires_security: bool,
     /// The rules of each cluster's NetworkPolicy, if it is to have one.
     pub(crate) network_rules: Option<NetworkRules>,
     pub(crate) events: EventPublisher,
@@ -57,8 +55,6 @@ pub(super) struct ReconcileMemory {
     pub(super) rehearsal: Option<super::standby::Rehearsal>,
     /// The last time at which the other region was found to have no active cluster.
     pub(super) rival_asked_at: Option<jiff::Timestamp>,
-    /// Whether the warning that the cluster is open has been published.
-    pub(super) is_open_reported: bool,
     /// Recent warnings, with the time at which each was published.
     warnings: HashMap<String, Instant>,
     /// A copy of the last valid spec, because `kubectl replace` drops the annotation that holds it.

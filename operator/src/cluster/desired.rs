@@ -109,9 +109,9 @@ pub struct MemberSecurity {
 }
 
 impl MemberSecurity {
-    pub(crate) fn of(spec: &SecuritySpec) -> Self {
+    pub(crate) fn of(spec: &SecuritySpec, mode: SecurityMode) -> Self {
         Self {
-            mode: spec.mode,
+            mode,
             client_ca: spec.client_ca.clone(),
             has_client_certificates: spec.client_certificates,
             outage_grace_hours: spec.outage_grace_hours,
@@ -214,11 +214,16 @@ impl Desired {
         self.size.voters()..self.size.voters() + self.observers
     }
 
+    /// Returns the access mode that the cluster is to reach, where `None` is open.
+    pub(crate) fn goal(&self) -> Option<SecurityMode> {
+        self.security.as_ref()?.mode.secured()
+    }
+
     /// Sets the access mode of the pod template, where `None` is open.
     pub(crate) fn set_mode(&mut self, mode: Option<SecurityMode>) {
         self.pods.security = mode.map(|mode| {
-            let spec = self.security.clone().unwrap_or_else(|| SecuritySpec::new(mode));
-            MemberSecurity { mode, ..MemberSecurity::of(&spec) }
+            let spec = self.security.clone().unwrap_or_else(|| SecuritySpec::new(Some(mode)));
+            MemberSecurity::of(&spec, mode)
         });
         self.hash_templates();
     }

@@ -44,6 +44,11 @@ pub(crate) fn refused_edits(
     unused: &UnusedNamespaces,
 ) -> Vec<InvalidSpec> {
     let mut faults = Vec::new();
+    // The CRD refuses this too, unless it is an older one.
+    if earlier.security.is_some() && cluster.spec.security.is_none() {
+        let reason = "cannot be removed; to open the cluster, set its mode to Open".to_owned();
+        faults.push(InvalidSpec { field: "spec.security".to_owned(), reason });
+    }
     let Some(status) = cluster.status.as_ref().filter(|status| status.cluster_id.is_some()) else {
         return faults;
     };

@@ -15,6 +15,9 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 
 use crate::cluster::desired::SpecHash;
 
+/// The exit code of a member whose settings are invalid.
+const EXIT_SETTINGS: i32 = 2;
+
 /// The StatefulSet ordinal of a pod and its PVC. A slot is not tied to a node ID: a replacement gets a new
 /// one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -74,7 +77,7 @@ pub struct ObservedStatefulSet {
     pub is_deleting: bool,
     /// Its replica count.
     pub replicas: u32,
-    /// The hash of its pod template.
+    /// The hash of its pod template. `None` counts as outdated.
     pub spec_hash: Option<SpecHash>,
     /// The size in its PVC template.
     pub claim_size: Option<Quantity>,
@@ -108,7 +111,7 @@ pub struct ObservedPod {
     pub is_deleting: bool,
     /// Whether it has yet to be scheduled.
     pub is_pending: bool,
-    /// The hash of the template that it was created from.
+    /// The hash of the template that it was created from. `None` counts as outdated.
     pub spec_hash: Option<SpecHash>,
     /// The UID of the StatefulSet that owns it.
     pub owner_uid: Option<String>,
@@ -364,5 +367,10 @@ impl ObservedPod {
     #[must_use]
     pub fn unsettled_end(&self) -> Option<&Termination> {
         self.last_end.as_ref().filter(|_| !self.has_been_ready)
+    }
+
+    /// Whether its member exits at the start because of its settings, such as a mode that its data forbids.
+    pub(crate) fn rejects_settings(&self) -> bool {
+        self.unsettled_end().is_some_and(|end| end.exit_code == EXIT_SETTINGS)
     }
 }

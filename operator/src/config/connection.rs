@@ -16,6 +16,7 @@ use kube::{Api, ResourceExt};
 use parking_lot::{Mutex, MutexGuard};
 use tokio_util::sync::CancellationToken;
 
+use crate::cluster::security::goal;
 use crate::config::decide::{KeyObservation, StoreState, StoredValue, TypedValue};
 use crate::kubernetes::failed;
 use crate::members::{ServiceClientError, security_status, serves_tls, service_client};
@@ -80,7 +81,7 @@ impl StoreConnections {
         self.drop_outdated(cluster);
         self.drop_if(&key, |connection| connection.keys_version != keys_version);
         let known = self.lock().get(&key).cloned();
-        let is_open = cluster.spec.security.is_none() && security_status(cluster).is_none();
+        let is_open = goal::is_open(cluster) && security_status(cluster).is_none();
         if let Some(connection) = &known
             && (is_open || serves_tls(cluster) || connection.created.elapsed() < POD_ADDRESSES_TTL)
         {
@@ -153,6 +154,14 @@ impl StoreConnection {
                 RequestFailure::Refused(why) => StoreState::Refused(why),
             },
         }
+    }
+
+    /// Marks a key as secret, unless a mark covers it. No mark is ever removed, because the history keeps the value.
+    pub(super) async fn mark_secret(&self, namespace: &str, key: &str) -> Result<(), ClientError> {
+        if !self.client.secret_prefixes(namespace).await?.value.cover(key) {
+            self.client.mark_secret(namespace, key, true).await?;
+        }
+        Ok(())
     }
 
     /// Reads a key together with the matching history ID and store revision.

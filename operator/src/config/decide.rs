@@ -118,6 +118,13 @@ pub(super) enum ConfigAction {
     },
 }
 
+impl ConfigAction {
+    /// Whether the key has the desired value afterwards.
+    pub(super) const fn leaves_a_value(&self) -> bool {
+        matches!(self, Self::Write { .. } | Self::Report(SyncState::Synced(_)))
+    }
+}
+
 /// Whether a key is in sync.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum SyncState {
@@ -308,9 +315,7 @@ pub(super) fn decide(input: &ConfigInput) -> ConfigAction {
         Ok((wanted, observed)) => decide_sync(input, wanted, observed),
         Err(problem) => ConfigAction::Report(SyncState::OutOfSync(problem)),
     };
-    let leaves_a_value =
-        matches!(action, ConfigAction::Write { .. } | ConfigAction::Report(SyncState::Synced(_)));
-    if leaves_a_value && !input.has_finalizer && input.on_deletion == Deletion::Delete {
+    if action.leaves_a_value() && !input.has_finalizer && input.on_deletion == Deletion::Delete {
         return ConfigAction::AddFinalizer;
     }
     action

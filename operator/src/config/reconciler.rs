@@ -100,11 +100,17 @@ impl ConfigReconciler {
     /// Observes the key and executes one action.
     async fn step(&self, config: Box<HoldfastConfig>) -> Result<NextStep, CallError> {
         let ConfigObservation { input, connection } = self.observe(&config).await?;
-        match decide(&input) {
+        let action = decide(&input);
+        let is_secret = config.spec.value_from.as_ref().is_some_and(|source| source.secret_key_ref.is_some());
+        if let Some(connection) = connection.as_ref().filter(|_| is_secret && action.leaves_a_value())
+            && let Err(error) =
+                Box::pin(connection.mark_secret(&config.spec.namespace, &config.spec.key)).await
+        {
+            return self.handle_failure(&config, RequestFailure::of(&error)).await;
+        }
+        match action {
             ConfigAction::Nothing => Ok(NextStep::Requeue(Action::await_change())),
             ConfigAction::Report(state) => {
-                let source = config.spec.value_from.as_ref();
-                let is_secret = source.is_some_and(|source| source.secret_key_ref.is_some());
                 // Anyone who can read the status could brute-force a short secret from its hash.
                 let value = input.wanted.ok().filter(|_| !is_secret);
                 self.report(&config, &state, value.map(|value| sha256(&value.bytes))).await

@@ -8,6 +8,7 @@ use kube::{Api, ResourceExt};
 use serde::Serialize;
 use serde_json::json;
 
+use crate::cluster::security::goal::Goal;
 use crate::exit::ExitReason;
 use crate::kubernetes::now;
 use crate::plugin::error::PluginError;
@@ -54,8 +55,8 @@ fn request(cluster: &HoldfastCluster) -> Result<RotationRequest, PluginError> {
     let refused = |why: &str, next: &str| {
         PluginError::with_advice(ExitReason::Refused, &format!("rotate the CA of cluster {name}"), why, next)
     };
-    let Some(security) = &cluster.spec.security else {
-        return Err(refused("it is open", "set spec.security"));
+    let Some(security) = Goal::of(cluster).security() else {
+        return Err(refused("it is open", "set spec.security.mode"));
     };
     if security.tls.secret_name.is_some() || security.tls.issuer_ref.is_some() {
         let next = "change the CA at that source; the operator then rotates the members to it";
@@ -80,8 +81,9 @@ mod tests {
                 .reason
                 .starts_with("cannot rotate the CA of cluster prod: it is open")
         );
-        cluster.spec.security = Some(SecuritySpec::new(SecurityMode::Enforced));
+        cluster.spec.security = None;
         assert_eq!(request(&cluster).unwrap().ca_overlap_hours, 168);
+        cluster.spec.security = Some(SecuritySpec::new(Some(SecurityMode::Enforced)));
         cluster.spec.security.as_mut().unwrap().tls.secret_name = Some("mine".to_owned());
         assert!(request(&cluster).unwrap_err().reason.contains("change the CA at that source"));
     }

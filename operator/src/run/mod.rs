@@ -134,7 +134,6 @@ impl Controllers {
             operator: args.id(&namespace),
             namespaces: args.namespaces(),
             image: args.image(),
-            requires_security: args.require_security,
             network_rules: args.network_policy.clone(),
             events: EventPublisher::new(kube.clone(), &identity),
             metrics: Arc::clone(&metrics),

@@ -802,9 +802,9 @@ spec:
                 type: object
               security:
                 description: |-
-                  TLS, authentication and authorization. If omitted, the cluster is open:
-                  any client that reaches it can read and change everything. Adding or removing it, or
-                  changing its mode, restarts the members one at a time.
+                  TLS, authentication and authorization. If omitted, a new, empty cluster is enforced, and a
+                  running one keeps its mode. A new cluster needs it with `bootstrap`, `storage.adoptExisting`
+                  or `standby`. It cannot be removed. Changing the mode restarts the members one at a time.
                 nullable: true
                 properties:
                   clientCA:
@@ -884,8 +884,11 @@ spec:
                     description: |-
                       `Enforced` requires TLS and denies every request that no binding allows.
                       `Permissive` also accepts plain HTTP and only reports what it would deny; it
-                      is for migrating the clients of an open cluster, and protects no data.
+                      is for migrating the clients of an open cluster, and protects no data. With
+                      `Open`, any client that reaches the cluster can read and change everything,
+                      without TLS, and the other fields have no effect.
                     enum:
+                    - Open
                     - Permissive
                     - Enforced
                     type: string
@@ -1317,6 +1320,8 @@ spec:
               rule: has(self.bootstrap) == has(oldSelf.bootstrap) && (!has(self.bootstrap) || self.bootstrap == oldSelf.bootstrap)
             - message: standby cannot be removed
               rule: has(self.standby) || !has(oldSelf.standby)
+            - message: security cannot be removed; to open the cluster, set its mode to Open
+              rule: has(self.security) || !has(oldSelf.security)
           status:
             default:
               observedGeneration: 0
@@ -1457,7 +1462,7 @@ spec:
                   - `Enforced` (True): They do.
                   - `ClientsOpen` (False): Members authenticate each other and admin requests
                     need a token, but clients are not authenticated and only gossip is
-                    encrypted. Set `spec.security`.
+                    encrypted. Set `spec.security.mode`.
                   - `Permissive` (False): A member does not enforce the policy.
                   - `ZookeeperPlaintext` (False): `spec.zookeeper.allowPlaintext` is set, or a
                     member still runs with it.
@@ -1959,8 +1964,6 @@ spec:
                               certificate. Running members keep the one that they have.
                             - `Retired`: Another cluster has replaced this one. Make this one its standby,
                               or delete it.
-                            - `SecurityRequired`: The operator creates no open clusters. Set
-                              `spec.security`.
                             - `ApiUnavailable`: The etcd or ZooKeeper API is enabled, but has refused all
                               clients for 30 seconds. The message gives the cause.
                             - `EncryptionKeyMissing`: A member could not start with the present encryption
@@ -2127,7 +2130,7 @@ spec:
                   beganOpen:
                     default: false
                     description: |-
-                      True if the cluster has been open. Its trust ConfigMaps then name no
+                      True if the cluster was founded open. Its trust ConfigMaps then name no
                       Holdfast namespace, so that clients keep the one that they use.
                     type: boolean
                   caFingerprints:

@@ -124,8 +124,8 @@ spec:
                     type: object
                   secretKeyRef:
                     description: |-
-                      Key of a Secret in the same namespace. Once written, the value is readable
-                      by every client that can reach the Holdfast cluster.
+                      Key of a Secret in the same namespace. The operator marks the Holdfast key as
+                      secret before it writes the value. In an open cluster, any client can read it.
                     nullable: true
                     properties:
                       key:

@@ -110,7 +110,7 @@ fn tenants_and_certificates_restart_no_pod_and_an_opened_cluster_gets_its_old_te
     let security = desired.security.as_mut().unwrap();
     security.tenants = Default::default();
     security.tls = Default::default();
-    let mode = security.mode;
+    let mode = security.mode.secured().unwrap();
     desired.set_mode(Some(mode));
     assert_eq!(desired.spec_hash, hash);
     let mut minimal = self::desired("minimal");

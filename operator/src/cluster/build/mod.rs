@@ -53,7 +53,7 @@ pub use pod::{pod_template, spec_hash};
 pub(crate) use port::is_member_port;
 pub(crate) use restore::recovery_pod;
 pub use restore::restore_job;
-pub(crate) use security::{TLS_PATH, certificate_names, issued_certificate, mode_of, tls_secret};
+pub(crate) use security::{TLS_PATH, certificate_names, issued_certificate, lacks_mode, mode_of, tls_secret};
 pub(crate) use service::member_services;
 pub use service::{client_service, nodes_service, service_monitor};
 pub use stateful_set::{first_claim, stateful_set};

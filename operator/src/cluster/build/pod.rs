@@ -81,13 +81,16 @@ fn provide_encryption_keys(pod: &mut PodSpec, shape: &PodShape) -> Option<String
     mounted.or_else(|| encryption.key_file.clone()).map(|file| store::literal(&file))
 }
 
-/// Hashes a template without its hash annotation. This is meaningful only for a template built here: an API
-/// server adds defaults that vary between its versions.
+/// Hashes a template without its hash annotation and the variables of the open mode. This is meaningful only for a
+/// template built here: an API server adds defaults that vary between its versions.
 #[must_use]
 pub fn spec_hash(template: &PodTemplateSpec) -> SpecHash {
     let mut hashed = template.clone();
     if let Some(annotations) = annotations_of(&mut hashed) {
         annotations.remove(ANNOTATION_SPEC_HASH);
+    }
+    if let Some(variables) = hashed.spec.as_mut().and_then(|pod| pod.containers.first_mut()?.env.as_mut()) {
+        variables.retain(|variable| !security::is_open_variable(variable));
     }
     let text = serde_json::to_value(&hashed).expect("a template is plain data").to_string();
     let mut digest = hex::encode(Sha256::digest(text));
@@ -99,7 +102,7 @@ fn annotations_of(template: &mut PodTemplateSpec) -> Option<&mut BTreeMap<String
     template.metadata.as_mut()?.annotations.as_mut()
 }
 
-/// Builds the pod spec of an open member.
+/// Builds the pod spec of a member, without the settings of a secured one.
 fn member_pod(identity: &Identity, shape: &PodShape) -> PodSpec {
     let container = Container {
         command: Some(vec!["holdfast".to_owned(), "serve".to_owned()]),
@@ -301,7 +304,9 @@ fn environment(identity: &Identity, shape: &PodShape) -> Vec<EnvVar> {
     };
     let plaintext = (shape.allows_plaintext && shape.security.is_some())
         .then(|| ("HOLDFAST_ZOOKEEPER_ALLOW_PLAINTEXT", "true".to_owned()));
-    let values = values.into_iter().chain(etcd).chain(zookeeper).chain(plaintext).map(variable);
+    let open = security::OPEN_VARIABLES.into_iter().filter(|_| shape.security.is_none());
+    let open = open.map(|(name, value)| (name, value.to_owned()));
+    let values = values.into_iter().chain(etcd).chain(zookeeper).chain(plaintext).chain(open).map(variable);
     std::iter::once(name).chain(values).collect()
 }
 

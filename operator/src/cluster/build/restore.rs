@@ -66,7 +66,7 @@ pub(crate) fn recovery_pod(desired: &Desired, recovery: &RecoveryStatus, slot: S
             spec.identity_secret_ref.clone().or_else(|| backup.identity_secret_ref.clone());
         task.add_backup_options(&FromBackup { identity_secret_ref, ..backup.clone() });
         task.add_encryption(backup.plaintext);
-        // They may have been revoked since the backup.
+        // They may have been revoked since the backup. Images after 0.4.0 suspend them unasked.
         task.add_variable("HOLDFAST_RECOVER_DROP_TOKENS", "true".to_owned());
     } else {
         task.add_encryption(false);

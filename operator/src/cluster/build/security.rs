@@ -25,6 +25,13 @@ const TOKEN_SECONDS: i64 = 3607;
 /// The lifetime of a certificate from cert-manager: 180 days.
 const ISSUED_DURATION: &str = "4320h";
 
+/// The variables of an open member. The endpoint is for the client commands that an administrator runs with
+/// `kubectl exec`, which would otherwise use TLS once they have a token.
+///
+/// They are not part of the template's hash. A running pod without them needs none, and so is not restarted for them.
+pub(super) const OPEN_VARIABLES: [(&str, &str); 2] =
+    [("HOLDFAST_ACCESS", "open"), ("HOLDFAST_ENDPOINT", "http://127.0.0.1:7700")];
+
 /// The mode is a flag because an image without support for it then exits. It would ignore a variable, and run open.
 const fn mode_flag(mode: SecurityMode) -> &'static str {
     match mode {
@@ -40,7 +47,18 @@ pub(crate) fn mode_of(pod: Option<&PodSpec>) -> Option<SecurityMode> {
     modes.into_iter().find(|mode| command.iter().any(|argument| argument == mode_flag(*mode)))
 }
 
-/// Adds the mode, the TLS files and the settings of authentication to the pod of an open member.
+/// Whether a member's pod or pod template is open only by the default of 0.4.0. Later images exit instead.
+pub(crate) fn lacks_mode(pod: Option<&PodSpec>) -> bool {
+    let mut containers = pod.iter().flat_map(|pod| &pod.containers);
+    let member = containers.find(|one| one.name == names::CONTAINER);
+    mode_of(pod).is_none() && member.is_some_and(|member| !member.env.iter().flatten().any(is_open_variable))
+}
+
+pub(super) fn is_open_variable(variable: &EnvVar) -> bool {
+    OPEN_VARIABLES.iter().any(|(name, _)| variable.name == *name)
+}
+
+/// Adds the mode, the TLS files and the settings of authentication to the pod of a member.
 pub(super) fn secure(pod: &mut PodSpec, identity: &Identity, security: &MemberSecurity) {
     let Identity { name, namespace, .. } = identity;
     let tls_name = names::tls_name(name, namespace);

@@ -30,6 +30,7 @@ use kube::{Api, ResourceExt};
 
 use crate::cluster::build::mode_of;
 use crate::cluster::observed::{Observed, ObservedPod, ObservedPvc, ObservedSlot, Slot};
+use crate::cluster::security::goal;
 use crate::kubernetes::{CallError, failed};
 use crate::members::{self, Members, STATUS_TIMEOUT, admin_token};
 
@@ -52,8 +53,15 @@ pub struct Observation {
     /// The access mode of the StatefulSet's pod template, if there is a StatefulSet. The inner `None` is open.
     pub(crate) template_mode: Option<Option<SecurityMode>>,
     pub(crate) keys: Option<Secret>,
-    /// The TLS Secret. It is not read for an open cluster.
+    /// The TLS Secret. It is not read for a running open cluster.
     pub(crate) tls: Option<Secret>,
+}
+
+impl Observation {
+    /// Returns the access modes of the pods and the template, where `None` is open.
+    pub(crate) fn modes(&self) -> impl Iterator<Item = Option<SecurityMode>> {
+        self.pods.values().map(|pod| mode_of(pod.spec.as_ref())).chain(self.template_mode)
+    }
 }
 
 impl std::fmt::Debug for Observation {
@@ -144,7 +152,8 @@ pub async fn objects(kube: &kube::Client, cluster: &HoldfastCluster) -> Result<O
         backup: None,
     };
     let template_mode = set.as_ref().map(|set| mode_of(set.spec.template.spec.as_ref()));
-    let uses_tls = cluster.spec.security.is_some()
+    let uses_tls = !goal::is_open(cluster)
+        || observed.status.cluster_id.is_none()
         || template_mode.flatten().is_some()
         || pods.values().any(members::is_secured);
     let tls = if uses_tls { Box::pin(members::tls_secret(kube, cluster)).await? } else { None };

@@ -12,6 +12,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference}
 use kube::{Resource, ResourceExt};
 use serde::Deserialize;
 
+use crate::cluster::build::lacks_mode;
 use crate::cluster::desired::SpecHash;
 use crate::cluster::observed::{
     KubeNode, KubeNodeState, ObservedPod, ObservedPvc, ObservedStatefulSet, Termination, VolumeState,
@@ -43,7 +44,8 @@ pub(super) fn stateful_set(set: &StatefulSet) -> ObservedStatefulSet {
         is_deleting: set.metadata.deletion_timestamp.is_some(),
         // The API server defaults it to 1.
         replicas: set.spec.replicas.map_or(1, |replicas| u32::try_from(replicas).unwrap_or(0)),
-        spec_hash: template.and_then(spec_hash),
+        // Updating the template restarts no pod, and gives the next ones their mode.
+        spec_hash: template.and_then(spec_hash).filter(|_| !lacks_mode(set.spec.template.spec.as_ref())),
         claim_size: pvcs.first().and_then(requested),
         cluster_uid: annotation(&set.metadata, names::ANNOTATION_CLUSTER_UID)
             .or_else(|| cluster.map(|cluster| cluster.uid.clone())),
@@ -110,7 +112,7 @@ pub(super) fn pod(pod: &Pod, kube_nodes: &BTreeMap<String, KubeNodeState>) -> Ob
     };
     let declared = pod.spec.iter().flat_map(|spec| &spec.containers);
     let mut ports = declared.flat_map(|container| container.ports.iter().flatten());
-    ObservedPod {
+    let mut observed = ObservedPod {
         uid: pod.uid().unwrap_or_default(),
         ip: status.and_then(|status| status.pod_ip.clone()).filter(|ip| !ip.is_empty()),
         is_ready: is_ready(pod),
@@ -127,7 +129,12 @@ pub(super) fn pod(pod: &Pod, kube_nodes: &BTreeMap<String, KubeNodeState>) -> Ob
         serves_zookeeper: ports
             .any(|port| port.name.as_deref() == Some(crate::cluster::build::ZOOKEEPER_PORT_NAME)),
         obstacle: None,
+    };
+    // An older operator has given it an image that needs the mode.
+    if observed.rejects_settings() && lacks_mode(pod.spec.as_ref()) {
+        observed.spec_hash = None;
     }
+    observed
 }
 
 /// A member's termination message, which is one line of JSON.
@@ -240,6 +247,17 @@ mod tests {
             let decision = plan(&model.desired, &observed, model.now).decision;
             let deletes = matches!(decision, Decision::Step(Step::DeleteClaim { slot: Slot(1), .. }));
             assert_eq!(deletes, is_replaced, "{exit:?}: {decision:?}");
+        }
+    }
+
+    #[test]
+    fn a_pod_without_a_mode_is_outdated_only_once_its_image_rejects_that() {
+        let open = json!([{"name": "HOLDFAST_ACCESS", "value": "open"}]);
+        for (env, exit_code, is_outdated) in [(json!([]), 2, true), (json!([]), 137, false), (open, 2, false)]
+        {
+            let mut found = pod_with(&container(&json!({"terminated": {"exitCode": exit_code}})));
+            found.spec = from_value(json!({"containers": [{"name": "holdfast", "env": env}]})).unwrap();
+            assert_eq!(pod(&found, &BTreeMap::new()).spec_hash.is_none(), is_outdated, "{env} {exit_code}");
         }
     }
 

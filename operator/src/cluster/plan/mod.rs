@@ -224,8 +224,6 @@ pub enum Guard {
     ImageTooOld,
     /// The source of the members' certificate has no usable one.
     CertificateUnavailable,
-    /// The operator bootstraps no open cluster.
-    SecurityRequired,
     /// A part of securing the cluster has not finished.
     Securing,
     /// The etcd or ZooKeeper API refuses all clients.
@@ -270,7 +268,6 @@ impl Guard {
             Self::ApplyFailed => "ApplyFailed",
             Self::ImageTooOld => "ImageTooOld",
             Self::CertificateUnavailable => "CertificateUnavailable",
-            Self::SecurityRequired => "SecurityRequired",
             Self::Securing => "Securing",
             Self::ApiUnavailable => "ApiUnavailable",
             Self::EncryptionKeyMissing => "EncryptionKeyMissing",

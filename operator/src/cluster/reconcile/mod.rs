@@ -163,6 +163,10 @@ impl<'a> ClusterReconciler<'a> {
             self.report_other_owner(&owner).await;
             return Ok(REQUEUE_UNMANAGED);
         }
+        if let Err(fault) = security::goal::settle(&self.cluster, &mut self.desired, &observation) {
+            invalid::report(self.context, &self.cluster, &[fault]).await?;
+            return Ok(REQUEUE_UNMANAGED);
+        }
         standby::settle_role(&mut self.desired, &mut observation.observed);
         self.context.monitor.update(&self.desired, &observation);
         if !self.desired.is_deleting {
@@ -594,5 +598,7 @@ fn leader_client(observation: &Observation) -> Option<holdfast_api::client::Clie
     observation.members.client(leader.pod.as_ref()?.ip.as_deref()?).ok()
 }
 
+#[cfg(test)]
+mod mode_test;
 #[cfg(test)]
 mod reconcile_test;

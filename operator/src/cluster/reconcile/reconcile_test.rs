@@ -14,10 +14,10 @@ use crate::cluster::plan::plan;
 use crate::fixtures::api_server::ApiServer;
 use crate::fixtures::{NAME, at, cluster, context, desired, node, observed};
 
-const CLUSTER: &str = "holdfastclusters/prod";
+pub(super) const CLUSTER: &str = "holdfastclusters/prod";
 
 /// An API server with a new resource and its keys Secret.
-fn server(change: impl FnOnce(&mut HoldfastClusterSpec)) -> ApiServer {
+pub(super) fn server(change: impl FnOnce(&mut HoldfastClusterSpec)) -> ApiServer {
     let mut cluster = serde_json::to_value(cluster(change)).unwrap();
     cluster["metadata"]["resourceVersion"] = json!("1");
     let keys = json!({"peer-key": "eA==", "gossip-key": "eA==", "admin-token": "eA=="});
@@ -25,7 +25,7 @@ fn server(change: impl FnOnce(&mut HoldfastClusterSpec)) -> ApiServer {
 }
 
 /// Returns the writes, except for events, Services and the record of the last valid spec.
-fn changes(server: &ApiServer) -> Vec<String> {
+pub(super) fn changes(server: &ApiServer) -> Vec<String> {
     let mut changes = server.changes();
     changes.retain(|change| !change.contains(" events") && !change.contains(" services"));
     changes.retain(|change| *change != format!("PATCH {CLUSTER}"));
@@ -117,14 +117,14 @@ async fn a_lasting_warning_is_not_repeated_by_every_reconcile() {
 }
 
 /// Reconciles so many times with one operator process.
-async fn run(context: &ClusterContext, times: usize) {
+pub(super) async fn run(context: &ClusterContext, times: usize) {
     for _ in 0..times {
         Box::pin(reconcile(context, "apps", NAME)).await.unwrap();
     }
 }
 
 /// Edits the resource as a user does.
-fn edit(server: &ApiServer, change: impl FnOnce(&mut Value)) {
+pub(super) fn edit(server: &ApiServer, change: impl FnOnce(&mut Value)) {
     server.edit(|objects| {
         let cluster = objects.get_mut(CLUSTER).unwrap();
         cluster["metadata"]["generation"] = json!(8);
@@ -133,7 +133,7 @@ fn edit(server: &ApiServer, change: impl FnOnce(&mut Value)) {
 }
 
 #[track_caller]
-fn assert_stalled(server: &ApiServer, reason: &str, text: &str) {
+pub(super) fn assert_stalled(server: &ApiServer, reason: &str, text: &str) {
     let cluster = server.object(CLUSTER).unwrap();
     assert_eq!(cluster["status"]["observedGeneration"], cluster["metadata"]["generation"]);
     let conditions = cluster["status"]["conditions"].as_array().unwrap();
@@ -269,54 +269,13 @@ async fn a_cluster_has_a_network_policy_with_its_own_rules_while_the_operator_ha
 }
 
 #[tokio::test]
-async fn an_operator_that_requires_security_bootstraps_only_a_secured_cluster() {
-    // There is no StatefulSet yet on which the new template could be tried.
-    let server = server(|_| {}).on_request(|asked, _| {
-        (asked == "PATCH statefulsets/prod").then(|| Status::failure("", "NotFound").with_code(404))
-    });
-    let operator = ClusterContext { requires_security: true, ..context(&server) };
-    run(&operator, 2).await;
-    assert_stalled(&server, "SecurityRequired", "set spec.security");
-    assert_eq!(changes(&server), ["PUT holdfastclusters/prod/status: -"]);
-    edit(&server, |cluster| cluster["spec"]["security"] = json!({"mode": "Enforced"}));
-    run(&operator, 2).await;
-    let set = server.object("statefulsets/prod").unwrap();
-    assert_eq!(set["spec"]["template"]["spec"]["containers"][0]["command"][2], "--access=enforced");
-    let status = &server.object(CLUSTER).unwrap()["status"];
-    assert_eq!(
-        (&status["security"]["mode"], &status["security"]["beganOpen"]),
-        (&json!("Enforced"), &json!(false))
-    );
-    let writes = changes(&server);
-    run(&operator, 3).await;
-    assert_eq!(
-        changes(&server)[writes.len()..],
-        ["PUT holdfastclusters/prod/status: -"],
-        "the status settles"
-    );
-}
-
-#[tokio::test]
 async fn a_secured_cluster_is_not_bootstrapped_without_its_certificate() {
-    let mut security = SecuritySpec::new(SecurityMode::Enforced);
+    let mut security = SecuritySpec::new(Some(SecurityMode::Enforced));
     security.tls.secret_name = Some("mine".to_owned());
     let server = server(|spec| spec.security = Some(security));
     run(&context(&server), 3).await;
     assert_stalled(&server, "CertificateUnavailable", "Secret mine");
     assert_eq!(changes(&server), ["PUT holdfastclusters/prod/status: -"]);
-}
-
-#[tokio::test]
-async fn a_running_open_cluster_gets_one_warning() {
-    let server = server(|spec| spec.paused = true);
-    edit(&server, |cluster| cluster["status"] = json!({"clusterId": "c1"}));
-    run(&context(&server), 3).await;
-    let mut reasons = Vec::new();
-    server.edit(|objects| {
-        reasons.extend(objects.values().map(|event| json!([event["type"], event["reason"]])))
-    });
-    assert_eq!(reasons.iter().filter(|found| **found == json!(["Warning", "ClientsOpen"])).count(), 1);
-    assert!(!server.changes().iter().any(|change| change.starts_with("PATCH events")));
 }
 
 #[tokio::test]

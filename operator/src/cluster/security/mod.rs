@@ -3,17 +3,18 @@
 //!
 //! | Module | Job |
 //! |---|---|
-//! | `mode`, `rotation`, `token`, `condition` | Pure decisions. |
+//! | `goal`, `mode`, `rotation`, `token`, `condition` | Pure decisions. |
 //! | `authority`, `client_ca` | The operator's own CAs, for members and for clients. |
 //! | `certificates`, `members` | Requests to the API server and to the members. |
 //!
-//! All state is in the Secrets and the pods, and each Secret changes in one conditional write. The status only reports
-//! it. A failure here is reported as a guard, and blocks no repair.
+//! All state is in the Secrets and the pods, and each Secret changes in one conditional write. The status reports it,
+//! and keeps the mode of a resource that names none. A failure here is reported as a guard, and blocks no repair.
 
 mod authority;
 mod certificates;
 pub(crate) mod client_ca;
 mod condition;
+pub(crate) mod goal;
 mod members;
 mod mode;
 mod rotation;
@@ -43,6 +44,7 @@ use crate::cluster::context::ClusterContext;
 use crate::cluster::desired::Desired;
 use crate::cluster::events::ClusterEvent;
 use crate::cluster::observe::Observation;
+use crate::cluster::observed::{ObservedPod, Slot};
 use crate::cluster::plan::{Blocked, Guard};
 use crate::cluster::security::certificates::{Certificates, not_applied};
 use crate::cluster::security::mode::ModeInputs;
@@ -79,11 +81,10 @@ pub(crate) async fn reconcile(
     observation: &mut Observation,
     now: Timestamp,
 ) -> SecurityOutcome {
-    let pods = observation.pods.values().map(|pod| mode_of(pod.spec.as_ref()));
-    let modes: Vec<Option<SecurityMode>> = pods.chain(observation.template_mode).collect();
+    let modes = modes_in_use(desired, observation);
     if desired.security.is_none() && modes.iter().all(Option::is_none) {
         observation.observed.status.security = None;
-        return of_open(context, cluster).await;
+        return Box::pin(of_open(Certificates { kube: &context.kube, desired, now }, observation)).await;
     }
     let mut pass = SecurityPass {
         context,
@@ -109,30 +110,45 @@ pub(crate) async fn reconcile(
         set_condition(&mut next.conditions, SECURED, secured, Some(desired.identity.generation), now);
     }
     next.security = Some(status);
-    let no_bootstrap = match &desired.security {
-        Some(_) => blocked.first().filter(|_| state.is_none()).cloned(),
-        None => security_required(context),
-    };
+    let no_bootstrap = blocked.first().filter(|_| desired.security.is_some() && state.is_none()).cloned();
     SecurityOutcome { blocked, no_bootstrap, look_again }
 }
 
-/// Warns once that a running cluster is open.
-async fn of_open(context: &ClusterContext, cluster: &HoldfastCluster) -> SecurityOutcome {
-    let reference = cluster.object_ref(&());
-    let is_running = cluster.status.as_ref().is_some_and(|status| status.cluster_id.is_some());
-    if is_running
-        && !context.memories.with(&reference, |memory| std::mem::replace(&mut memory.is_open_reported, true))
-    {
-        let note = "any client that reaches this cluster can read and change everything; set spec.security";
-        let event = ClusterEvent { is_warning: true, reason: "ClientsOpen", note: note.to_owned() };
-        context.events.publish(&reference, None, event).await;
+/// Returns the modes of the pods and the template that serve this cluster, or may do so.
+fn modes_in_use(desired: &Desired, observation: &Observation) -> Vec<Option<SecurityMode>> {
+    let observed = &observation.observed;
+    if goal::is_new(desired, observed) && !desired.storage.adopt_existing {
+        return Vec::new();
     }
-    SecurityOutcome { no_bootstrap: security_required(context), ..SecurityOutcome::default() }
+    // Secured data that was restored or adopted as open has never been served, so its mode can still be corrected.
+    let is_refused = |slot: &Slot| {
+        observed.status.membership.is_none()
+            && observed
+                .slots
+                .get(slot)
+                .and_then(|seen| seen.pod.as_ref())
+                .is_some_and(ObservedPod::rejects_settings)
+    };
+    let pods = observation.pods.iter().map(|(slot, pod)| (mode_of(pod.spec.as_ref()), is_refused(slot)));
+    let is_template_refused = !observation.pods.is_empty() && observation.pods.keys().all(is_refused);
+    let all = pods.chain(observation.template_mode.map(|mode| (mode, is_template_refused)));
+    all.filter(|(mode, is_refused)| mode.is_some() || !is_refused).map(|(mode, _)| mode).collect()
 }
 
-fn security_required(context: &ClusterContext) -> Option<Blocked> {
-    let reason = "this operator creates only secured clusters; set spec.security.mode to Enforced";
-    context.requires_security.then(|| Blocked { guard: Guard::SecurityRequired, reason: reason.to_owned() })
+/// A TLS Secret without the mark stands for a cluster that was founded secured. This marks one that was written
+/// before the cluster began, while it was still meant to be secured.
+async fn of_open(certificates: Certificates<'_>, observation: &Observation) -> SecurityOutcome {
+    let desired = certificates.desired;
+    let is_founding =
+        goal::is_new(desired, &observation.observed) && !desired.is_paused && !desired.is_deleting;
+    let is_unmarked = |tls: &&Secret| certificates::is_own(tls, desired) && !certificates::began_open(tls);
+    let Some(tls) = observation.tls.as_ref().filter(|_| is_founding).filter(is_unmarked) else {
+        return SecurityOutcome::default();
+    };
+    SecurityOutcome {
+        no_bootstrap: certificates.mark_began_open(tls).await.err(),
+        ..SecurityOutcome::default()
+    }
 }
 
 /// One pass over a cluster that is secured, or on its way to or from that.
@@ -157,10 +173,11 @@ impl SecurityPass<'_> {
         let desired = self.desired;
         let observed = &self.observation.observed;
         let earlier = observed.status.security.clone().unwrap_or_default();
-        let goal = desired.security.as_ref().map(|spec| spec.mode);
+        let goal = desired.goal();
         let is_exposed = self.modes.contains(&None);
-        let began_open =
-            is_exposed || earlier.began_open || self.tls.as_ref().is_some_and(certificates::began_open);
+        // The TLS Secret outlasts a time in which the cluster is open, so open pods count only before it exists.
+        let recorded = self.tls.as_ref().filter(|secret| certificates::is_own(secret, desired));
+        let began_open = earlier.began_open || recorded.map_or(is_exposed, certificates::began_open);
         let mut accepted = Vec::new();
         if let Some(spec) = desired.security.as_ref().filter(|_| !desired.is_paused && !desired.is_deleting) {
             let certificate = Box::pin(self.advance_certificate(&spec.tls, began_open)).await;
@@ -191,13 +208,14 @@ impl SecurityPass<'_> {
         };
         let mode = mode::next(ModeInputs {
             goal,
-            existing: if is_stopped && state.is_some() && self.blocked.is_empty() {
+            existing: if is_stopped && goal.is_some() && state.is_some() && self.blocked.is_empty() {
                 &[]
             } else {
                 &self.modes
             },
             may_secure: state.is_some() && self.blocked.is_empty() && !desired.is_paused,
             may_enforce: self.all_report(|_| true) && unwritten.is_none(),
+            may_open: self.all_report(|report| report.mode == AccessMode::Permissive),
         });
         let serves_tls = mode.is_some() && state.is_some() && !is_exposed;
         let unprovisioned = unwritten.clone().or_else(|| condition::missing_issuer_keys(&self.reports));

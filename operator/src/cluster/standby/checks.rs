@@ -9,6 +9,7 @@ use crate::access::{SwitchOutlook, switch_outlook};
 use crate::cluster::context::ClusterContext;
 use crate::cluster::desired::Desired;
 use crate::cluster::plan::{Blocked, Decision, Guard, Hold, Plan, RecoveryStep, Step};
+use crate::cluster::security::goal;
 use crate::controller::ControllerContext;
 
 /// Afterwards this region writes the policy, which must end no right that a client has now.
@@ -29,7 +30,7 @@ pub(in crate::cluster) async fn run(
     ignored: &[String],
 ) -> Result<(), Blocked> {
     let is_ignored = |name: &str| ignored.iter().any(|ignored| ignored == name);
-    if cluster.spec.security.is_none() || NAMES.into_iter().all(is_ignored) {
+    if goal::is_open(cluster) || NAMES.into_iter().all(is_ignored) {
         return Ok(());
     }
     let ClusterContext { kube, namespaces, image, .. } = context;

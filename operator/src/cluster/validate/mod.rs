@@ -21,6 +21,7 @@ use serde_json::json;
 use crate::amount::Amount;
 use crate::cluster::build::{Overrides, VOLUME_PATH, image_reference, pod_template, spec_hash};
 use crate::cluster::desired::{ClusterSize, Desired, Identity, Image, MemberSecurity, PodShape, Storage};
+use crate::cluster::security::goal::Goal;
 
 mod pod;
 #[cfg(test)]
@@ -75,7 +76,7 @@ pub fn validate(cluster: &HoldfastCluster, defaults: &ImageSpec) -> Result<Desir
         pod_template: own,
         monitoring,
         bootstrap,
-        security,
+        security: _,
         etcd,
         zookeeper,
         retention: _,
@@ -98,7 +99,8 @@ pub fn validate(cluster: &HoldfastCluster, defaults: &ImageSpec) -> Result<Desir
     check_keys("spec.podTemplate.annotations", &own.annotations, &mut faults);
     check_labels("spec.scheduling.nodeSelector", &scheduling.node_selector, &mut faults);
     check_keys("spec.service.annotations", &service.annotations, &mut faults);
-    if let Some(security) = security {
+    let security = Goal::of(cluster).security();
+    if let Some(security) = &security {
         check_security(security, &identity.name, &mut faults);
     }
     let etcd_namespace = etcd.as_ref().filter(|etcd| etcd.enabled).map(|etcd| etcd.namespace.clone());
@@ -139,7 +141,7 @@ pub fn validate(cluster: &HoldfastCluster, defaults: &ImageSpec) -> Result<Desir
         own: own.clone(),
         overrides: Overrides::of_spec(&cluster.spec, cluster),
         listens_on_ipv6: platform.ipv6 || is_dual_stack || service.ip_families.contains(&IpFamily::IPv6),
-        security: security.as_ref().map(MemberSecurity::of),
+        security: security.as_ref().and_then(|spec| Some(MemberSecurity::of(spec, spec.mode.secured()?))),
         etcd_namespace,
         zookeeper_namespace,
         allows_plaintext: zookeeper.as_ref().is_some_and(|api| api.enabled && api.allow_plaintext),
@@ -171,7 +173,7 @@ pub fn validate(cluster: &HoldfastCluster, defaults: &ImageSpec) -> Result<Desir
         has_service_monitor: monitoring.service_monitor,
         monitor_labels: monitoring.labels.clone(),
         from_backup: bootstrap.as_ref().map(|bootstrap| bootstrap.from_backup.clone()),
-        security: security.clone(),
+        security,
         recovery: recovery.clone().unwrap_or_default(),
         standby: standby.clone(),
     };

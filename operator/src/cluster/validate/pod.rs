@@ -54,6 +54,7 @@ const SETTINGS: [&str; 16] = [
     "KUBERNETES_API_URL",
     "KUBERNETES_ISSUER",
     "OIDC_CLIENTS",
+    // Only members of 0.4.0 read it. A spec that has it must stay valid.
     "PROTECT_HISTORY",
     "RAFT_KEEP_",
     "RAFT_SNAPSHOT_",

@@ -6,6 +6,7 @@ metadata:
   namespace: infra
   uid: 44444444-4444-4444-8444-444444444444
 spec:
+  security: {mode: Open}
   observers: 2
   labels: {team: storage, app.kubernetes.io/part-of: shop}
   scheduling:

@@ -222,6 +222,10 @@ spec:
           value: info
         - name: HOLDFAST_LOG_FORMAT
           value: json
+        - name: HOLDFAST_ACCESS
+          value: open
+        - name: HOLDFAST_ENDPOINT
+          value: http://127.0.0.1:7700
         - name: HOLDFAST_AUDIT_FILE
           value: /audit/log
         - name: HOLDFAST_QUIET_PERIOD
@@ -436,6 +440,10 @@ spec:
           value: info
         - name: HOLDFAST_LOG_FORMAT
           value: json
+        - name: HOLDFAST_ACCESS
+          value: open
+        - name: HOLDFAST_ENDPOINT
+          value: http://127.0.0.1:7700
         - name: HOLDFAST_AUDIT_FILE
           value: /audit/log
         image: example/holdfast:1.0.0

@@ -6,6 +6,7 @@ metadata:
   namespace: infra
   uid: 22222222-2222-4222-8222-222222222222
 spec:
+  security: {mode: Open}
   replicas: 5
   image:
     repository: registry.example:5000/infra/holdfast

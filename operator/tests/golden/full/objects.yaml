@@ -197,6 +197,10 @@ spec:
           value: debug
         - name: HOLDFAST_LOG_FORMAT
           value: text
+        - name: HOLDFAST_ACCESS
+          value: open
+        - name: HOLDFAST_ENDPOINT
+          value: http://127.0.0.1:7700
         - name: HOLDFAST_QUIET_PERIOD
           value: auto
         image: registry.example:5000/infra/holdfast:1.2.3
@@ -385,6 +389,10 @@ spec:
           value: debug
         - name: HOLDFAST_LOG_FORMAT
           value: text
+        - name: HOLDFAST_ACCESS
+          value: open
+        - name: HOLDFAST_ENDPOINT
+          value: http://127.0.0.1:7700
         image: registry.example:5000/infra/holdfast:1.2.3
         imagePullPolicy: Always
         livenessProbe:

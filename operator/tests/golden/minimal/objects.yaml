@@ -181,6 +181,10 @@ spec:
           value: info
         - name: HOLDFAST_LOG_FORMAT
           value: json
+        - name: HOLDFAST_ACCESS
+          value: open
+        - name: HOLDFAST_ENDPOINT
+          value: http://127.0.0.1:7700
         image: example/holdfast:1.0.0
         imagePullPolicy: IfNotPresent
         livenessProbe:

@@ -133,7 +133,7 @@ fn from_backup(recovery: &mut RecoveryStatus, backup: &FromBackup, what: &str) -
     vec![
         format!("Rebuilds the cluster from {what}"),
         "All later writes are lost".to_owned(),
-        "Static tokens are deleted".to_owned(),
+        "Static tokens stop working, and `holdfast access token resume` brings them back".to_owned(),
     ]
 }
 

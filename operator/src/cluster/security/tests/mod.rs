@@ -6,7 +6,9 @@ use std::collections::BTreeMap;
 
 use holdfast_api::access::{AccessStatus, IssuerStatus};
 use holdfast_crds::cluster::SecurityMode::{Enforced, Permissive};
-use holdfast_crds::cluster::{CaRotationStep, IssuerRef, SecurityStatus, TlsSpec, TokenReplacement};
+use holdfast_crds::cluster::{
+    CaRotationStep, IssuerRef, SecuritySpec, SecurityStatus, TlsSpec, TokenReplacement,
+};
 use holdfast_crds::names::ANNOTATION_ROTATE_CA;
 use jiff::{SignedDuration, Timestamp};
 use kube::core::Status;
@@ -96,7 +98,7 @@ async fn an_open_cluster_becomes_enforced_with_a_new_admin_token_and_can_go_back
     simulation.pass().await;
     assert_eq!(simulation.server.changes(), writes, "a settled cluster causes no write");
 
-    simulation.cluster.spec.security = None;
+    simulation.cluster.spec.security = Some(SecuritySpec::new(None));
     for mode in [Some(Permissive), None] {
         assert_eq!(simulation.pass().await.status.mode, mode);
         simulation.roll_out();
@@ -104,6 +106,51 @@ async fn an_open_cluster_becomes_enforced_with_a_new_admin_token_and_can_go_back
     let open = simulation.pass().await;
     assert!(open.has_response && open.status == SecurityStatus::default(), "{open:?}");
     assert!(!simulation.member.lock().unwrap().has_seen_plain);
+}
+
+#[tokio::test]
+async fn a_cluster_that_was_founded_secured_remains_so_after_it_was_open() {
+    let mut simulation = Box::pin(Simulation::start(Some(Enforced))).await;
+    simulation.write_bindings();
+    for (goal, steps) in
+        [(None, [Some(Permissive), None]), (Some(Enforced), [Some(Permissive), Some(Enforced)])]
+    {
+        simulation.cluster.spec.security = Some(SecuritySpec::new(goal));
+        for step in steps {
+            let status = simulation.pass().await.status;
+            assert_eq!((status.mode, status.began_open), (step, false), "on the way to {goal:?}");
+            simulation.roll_out();
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_stopped_cluster_is_opened_only_after_its_member_has_run_as_permissive() {
+    let mut simulation = Box::pin(Simulation::start(Some(Enforced))).await;
+    simulation.cluster.spec.security = Some(SecuritySpec::new(None));
+    for _ in 0..2 {
+        simulation.server.edit(|objects| {
+            objects.remove("pods/prod-0");
+            objects.get_mut("statefulsets/prod").unwrap()["spec"]["replicas"] = json!(0);
+        });
+        assert_eq!(simulation.pass().await.status.mode, Some(Permissive));
+        simulation.roll_out();
+    }
+    assert_eq!(simulation.pass().await.status.mode, None);
+}
+
+#[tokio::test]
+async fn secured_data_that_an_open_member_refuses_is_enforced_at_once_and_was_not_founded_open() {
+    let mut simulation = Box::pin(Simulation::start(None)).await;
+    simulation.server.edit(|objects| {
+        let container = json!({
+            "name": "holdfast", "image": "", "imageID": "", "ready": false, "restartCount": 1,
+            "lastState": {"terminated": {"exitCode": 2}},
+        });
+        objects.get_mut("pods/prod-0").unwrap()["status"] = json!({"containerStatuses": [container]});
+    });
+    let status = simulation.pass().await.status;
+    assert_eq!((status.mode, status.began_open), (Some(Enforced), false));
 }
 
 #[tokio::test]

@@ -62,7 +62,7 @@ pub(super) struct PassResult {
 impl Simulation {
     /// Starts a cluster in `mode`, then sets the spec to `Enforced`.
     pub(super) async fn start(mode: Option<SecurityMode>) -> Self {
-        let cluster = cluster(|spec| (spec.replicas, spec.security) = (1, mode.map(SecuritySpec::new)));
+        let cluster = cluster(|spec| (spec.replicas, spec.security) = (1, Some(SecuritySpec::new(mode))));
         let desired = validate(&cluster, &image()).unwrap();
         let mut keys = json!(build::keys(&desired, [[1; 32], [2; 32], [3; 32]]));
         keys["data"] = json!({"peer-key": "eA==", "gossip-key": "eA==", "admin-token": "b2xk"});
@@ -79,7 +79,7 @@ impl Simulation {
         let mut simulation = Self { server, cluster, member, now: now(), desired, address };
         simulation.pass().await;
         simulation.roll_out();
-        simulation.cluster.spec.security = Some(SecuritySpec::new(SecurityMode::Enforced));
+        simulation.cluster.spec.security = Some(SecuritySpec::new(Some(SecurityMode::Enforced)));
         simulation
     }
 
