@@ -17,6 +17,7 @@ from typing import Any
 NAMESPACE = "upgrade"
 CLUSTER = "kept"
 STORAGE = {"storage": {"size": "1Gi"}}
+OPEN = {"security": {"mode": "Open"}, **STORAGE}
 SECURITY = {"mode": "Enforced", "clientCertificates": True}
 TOKEN = {"name": "primary-keys", "key": "admin-token"}
 STANDBY = {"endpoints": [f"http://primary.{NAMESPACE}.svc:7700"], "tokenSecretRef": TOKEN, "replicas": 1}
@@ -24,10 +25,10 @@ BUCKET = {"url": "s3://backups/kept", "endpoint": f"http://s3.{NAMESPACE}.svc", 
 SCHEDULE = {"schedule": "0 3 29 2 *", "timeZone": "Europe/Paris", "s3": BUCKET, "retention": {"keep": 14}}
 # The kind, name and spec of each resource, and the condition to wait for.
 RESOURCES: list[tuple[str, str, dict[str, Any], str]] = [
-    ("HoldfastCluster", CLUSTER, {"replicas": 3, "retention": {"versions": 5000}, **STORAGE}, "Ready"),
+    ("HoldfastCluster", CLUSTER, {"replicas": 3, "retention": {"versions": 5000}, **OPEN}, "Ready"),
     ("HoldfastCluster", "secured", {"replicas": 1, "security": SECURITY, "etcd": {"enabled": True}, **STORAGE}, "Ready"),
-    ("HoldfastCluster", "primary", {"replicas": 1, **STORAGE}, "Ready"),
-    ("HoldfastCluster", "standby", {"replicas": 1, "standby": STANDBY, **STORAGE}, "Following"),
+    ("HoldfastCluster", "primary", {"replicas": 1, **OPEN}, "Ready"),
+    ("HoldfastCluster", "standby", {"replicas": 1, "standby": STANDBY, **OPEN}, "Following"),
     ("HoldfastConfig", "color", {"clusterRef": CLUSTER, "key": "app/color", "value": "green"}, "Ready"),
     ("HoldfastAccess", "jobs", {"clusterRef": "secured", "role": "user", "certificate": {"secretName": "jobs"}}, "Ready"),
     ("HoldfastBackup", "monday", {"clusterRef": CLUSTER, "claimName": "backups"}, "Ready"),

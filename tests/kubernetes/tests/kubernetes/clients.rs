@@ -76,7 +76,7 @@ impl LoadPod {
             "volumeMounts": [{ "name": "load", "mountPath": "/load" }],
         });
         let mut spec = json!({ "volumes": [{ "name": "load", "emptyDir": {} }] });
-        if cluster.read().await?.spec.security.is_some() {
+        if cluster.is_secured().await? {
             // The load reads the membership, to connect to every member.
             let subjects = [format!("sa:{}/default", kube.namespace())];
             grant(

@@ -57,6 +57,11 @@ impl KubeCluster {
         self.kube.json(&["get", &self.object(), "-o", "json"]).await
     }
 
+    /// Whether the members serve TLS, or are being restarted to do so.
+    pub(crate) async fn is_secured(&self) -> Result<bool> {
+        Ok(self.read().await?.status.is_some_and(|status| status.security.is_some()))
+    }
+
     /// Merges a patch into the spec; null removes a field.
     pub(crate) async fn edit(&self, spec: &Value) -> Result<()> {
         self.kube.patch(&self.object(), &json!({ "spec": spec })).await
@@ -111,12 +116,7 @@ impl KubeCluster {
     async fn view_now(&self) -> Result<ClusterView> {
         let mut seen = Vec::new();
         for pod in self.pods().await? {
-            let view = if pods::is_secured(&pod) {
-                self.secured_view_of(&pod).await
-            } else {
-                self.view_of(pods::name(&pod)).await
-            };
-            match view {
+            match self.view_in(&pod).await {
                 Ok(view) if view.leader == Some(view.node_id) => return Ok(view),
                 Ok(view) => seen.push(format!("{}: {:?}", view.name, view.phase)),
                 Err(error) => seen.push(format!("{error:#}")),
@@ -125,8 +125,12 @@ impl KubeCluster {
         bail!("no member of {} is the leader: {seen:?}", self.name)
     }
 
-    /// Returns the view of a secured member. The API server's proxy cannot send it a token.
-    async fn secured_view_of(&self, pod: &Pod) -> Result<ClusterView> {
+    /// Returns the view of the member in a pod.
+    pub(crate) async fn view_in(&self, pod: &Pod) -> Result<ClusterView> {
+        if !pods::is_secured(pod) {
+            return self.view_of(pods::name(pod)).await;
+        }
+        // The API server's proxy cannot send a token.
         let output = self.holdfast_in(pod, &["cluster", "status", "-o", "json"]).await?.text()?;
         serde_json::from_str(&output).with_context(|| format!("read the status in {output:?}"))
     }

@@ -153,7 +153,7 @@ async fn lose_quorum(cluster: &KubeCluster) -> Result<()> {
     source["file"] =
         kube.kubectl(&["get", "holdfastbackup/rescue", "-o", "jsonpath={.status.file}"]).await?.into();
     cluster.delete().await?;
-    let spec = json!({ "replicas": 1, "storage": { "size": "1Gi" }, "bootstrap": { "fromBackup": source }, "retention": { "versions": 5 } });
+    let spec = json!({ "replicas": 1, "storage": { "size": "1Gi" }, "security": { "mode": "Enforced" }, "bootstrap": { "fromBackup": source }, "retention": { "versions": 5 } });
     let rescued = KubeCluster::create(kube, "rescued", &spec).await?;
     rescued.settled().await?;
     ensure!(rescued.value("kept").await?.as_deref() == Some("yes") && versions_kept(&rescued).await? == 5);

@@ -24,7 +24,12 @@ pub(crate) async fn run_steps(suite: &Suite) -> Result<()> {
         let release =
             HelmRelease::install(kube, "holdfast-encryption", &chart(), &values_within(kube.namespace()))
                 .await?;
-        let cluster = KubeCluster::create(kube, "prod", &json!({ "storage": { "size": "1Gi" } })).await?;
+        let cluster = KubeCluster::create(
+            kube,
+            "prod",
+            &json!({ "storage": { "size": "1Gi" }, "security": { "mode": "Open" } }),
+        )
+        .await?;
         cluster.settled().await?;
         cluster.put(KEY, "secret").await?;
         anyhow::Ok((release, cluster))
@@ -128,6 +133,7 @@ async fn restore(cluster: &KubeCluster) -> Result<()> {
     let spec = json!({
         "replicas": 1,
         "storage": { "size": "1Gi" },
+        "security": { "mode": "Open" },
         "bootstrap": { "fromBackup": { "claimName": "plain", "file": file } },
         "encryption": { "secretRef": { "name": "other", "key": "keys" } },
     });

@@ -16,11 +16,12 @@ use crate::retry::eventually;
 const ALL_TIMERS_ENV: &str = "HOLDFAST_E2E_ALL_TIMERS";
 const KEY: &str = "kept/whatever-happens";
 
-/// Returns a spec whose repairs begin as early as allowed.
+/// Returns the spec of an open cluster whose repairs begin as early as allowed.
 pub(crate) fn spec(replicas: u32) -> Value {
     json!({
         "replicas": replicas,
         "storage": { "size": "1Gi" },
+        "security": { "mode": "Open" },
         "repair": { "graceSeconds": 60, "replacementsPerHourMax": 10 },
     })
 }

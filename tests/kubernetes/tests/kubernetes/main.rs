@@ -3,7 +3,7 @@
 //! ```text
 //!   smoke      run by CI: the README's enforced cluster, scaling to five voters, and deletion of the leader's pod
 //!   upgrade    operator and members go from the last release to this build, back, and forward again; recorded PVCs come up
-//!   security   tenants and grants; an open cluster becomes enforced and changes its CA under load; a short outage
+//!   security   tenants and grants; an open cluster becomes enforced and changes its CA under load; default modes; a short outage
 //!   tour       a cluster-wide operator and an open cluster: rejections, changes and node failures under load, Helm
 //!   lifecycle  a namespaced operator: config and backup resources, and a crash after each kind of step
 //!   faults     another one: missing images, deleted PVCs and status, quotas, two operators at once, overrides, observers
@@ -37,6 +37,7 @@ mod helm_release;
 mod images;
 mod kube;
 mod migration;
+mod modes;
 mod node_failures;
 mod nodes;
 mod operator_crashes;
@@ -98,10 +99,11 @@ const SUITES: [&str; 14] = [
     "standby",
 ];
 /// The namespaces of the suites.
-const NAMESPACES: [&str; 14] = [
+const NAMESPACES: [&str; 15] = [
     tour::HOME,
     tenants::BILLING,
     tenants::SHOP,
+    modes::TENANT,
     "store",
     "upgrade",
     "tour",
@@ -239,7 +241,7 @@ async fn lifecycle(suite: &Suite, nodes: Option<&NodeControl>) -> Result<()> {
     let chart = chart();
     let alone = values_within(suite.kube.namespace());
     let mut values = alone.clone();
-    let spec = json!({ "replicas": 1, "storage": { "size": "1Gi" } });
+    let spec = json!({ "replicas": 1, "storage": { "size": "1Gi" }, "security": { "mode": "Open" } });
     values["cluster"] = json!({ "enabled": true, "name": tour::CLUSTER, "spec": spec });
     let first = KubeCluster::named(&suite.kube, tour::CLUSTER);
     let installed = async {

@@ -17,7 +17,12 @@ fn security(resource: &HoldfastCluster) -> Option<&SecurityStatus> {
 
 pub(crate) async fn run_steps(suite: &Suite) -> Result<()> {
     let kube = &suite.kube;
-    let cluster = KubeCluster::create(kube, "legacy", &json!({ "storage": { "size": "1Gi" } })).await?;
+    let cluster = KubeCluster::create(
+        kube,
+        "legacy",
+        &json!({ "storage": { "size": "1Gi" }, "security": { "mode": "Open" } }),
+    )
+    .await?;
     let members = ids(&cluster.settled().await?);
     let plain = Box::pin(Application::start(kube, &cluster, "plain", false)).await?;
 

@@ -49,7 +49,7 @@ fn storage(size: &str) -> Value {
 }
 
 async fn bootstrapped(kube: &Kube, round: u32) -> Result<()> {
-    let spec = json!({ "replicas": 1, "storage": storage("1Gi") });
+    let spec = json!({ "replicas": 1, "storage": storage("1Gi"), "security": { "mode": "Open" } });
     let cluster = KubeCluster::create(kube, &format!("new-{round}"), &spec).await?;
     cluster.settled().await?;
     cluster.delete().await?;
@@ -57,7 +57,7 @@ async fn bootstrapped(kube: &Kube, round: u32) -> Result<()> {
 }
 
 async fn restored_and_changed(suite: &Suite, round: u32, backup: &BackupFile) -> Result<()> {
-    let spec = json!({ "replicas": 3, "storage": storage("1Gi"), "bootstrap": backup.bootstrap() });
+    let spec = json!({ "replicas": 3, "storage": storage("1Gi"), "security": { "mode": "Open" }, "bootstrap": backup.bootstrap() });
     let cluster = KubeCluster::create(&suite.kube, &format!("restored-{round}"), &spec).await?;
     cluster.settled().await?;
     backup.is_in(&cluster).await?;

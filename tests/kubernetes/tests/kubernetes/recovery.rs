@@ -209,7 +209,8 @@ async fn from_backup(suite: &Suite, cluster: &KubeCluster, shell: &UserShell) ->
     check_new_cluster(suite, cluster, holder, lost).await?;
     ensure!(cluster.value("saved").await?.as_deref() == Some("yes"), "the value was lost");
     let tokens = cluster.holdfast(&["access", "token", "list"]).await?.text()?;
-    ensure!(!tokens.contains("leaked"), "a deleted token is valid again: {tokens}");
+    let is_suspended = tokens.lines().any(|line| line.contains("leaked") && line.contains("suspended"));
+    ensure!(is_suspended, "a deleted token is valid again: {tokens}");
     Ok(())
 }
 

@@ -27,6 +27,7 @@ pub(crate) struct BackupFile {
 
 pub(crate) async fn run_steps(suite: &Suite, cluster: &KubeCluster) -> Result<BackupFile> {
     suite.step("a key follows its HoldfastConfig, and drift is reverted", value(cluster)).await?;
+    suite.step("a value from a Secret is marked as secret", secret_value(cluster)).await?;
     suite.step("the example reads the admin token", token(&suite.kube)).await?;
     suite.stage("the examples take a backup and restore it", backup(cluster)).await
 }
@@ -66,6 +67,29 @@ async fn value(cluster: &KubeCluster) -> Result<()> {
     kube.wait(object, "condition=Synced", TIMEOUT).await?;
     kube.delete(object).await?;
     becomes(cluster, key, Some("grey")).await
+}
+
+async fn secret_value(cluster: &KubeCluster) -> Result<()> {
+    let kube = &cluster.kube;
+    let (key, value) = ("db/password", "planted-in-a-secret");
+    let object = "holdfastconfigs/password";
+    kube.kubectl(&["create", "secret", "generic", "db", &format!("--from-literal=password={value}")]).await?;
+    let source = json!({ "secretKeyRef": { "name": "db", "key": "password" } });
+    let spec = json!({ "clusterRef": cluster.name, "key": key, "valueFrom": source });
+    kube.make("HoldfastConfig", "password", &spec).await?;
+    kube.wait(object, "condition=Synced", TIMEOUT).await?;
+    let is_marked = async || {
+        let marks = cluster.holdfast(&["config", "secret", "list"]).await?.text()?;
+        ensure!(marks.contains(key), "the marks are {marks:?}");
+        Ok(())
+    };
+    is_marked().await?;
+    becomes(cluster, key, Some(value)).await?;
+    // This is the state in which an earlier operator leaves such a key.
+    cluster.holdfast(&["config", "secret", "rm", key]).await?.text()?;
+    kube.patch(object, &json!({ "spec": { "driftPolicy": "Report" } })).await?;
+    eventually("a key that is in sync to be marked", TIMEOUT, is_marked).await?;
+    kube.delete(object).await
 }
 
 async fn becomes(cluster: &KubeCluster, key: &str, wanted: Option<&str>) -> Result<()> {

@@ -8,14 +8,14 @@ use holdfast_tests::harness::TestCa;
 use serde_json::{Value, json};
 
 use crate::applications::run_once;
-use crate::cluster::{KubeCluster, is_blocked_by};
+use crate::cluster::KubeCluster;
 use crate::helm_release::{HelmRelease, TAG, chart, values};
 use crate::kube::Kube;
 use crate::nodes::NodeControl;
 use crate::retry::TIMEOUT;
 use crate::suite::Suite;
 use crate::tour::{RELEASE, SYSTEM, follow_readme};
-use crate::{examples, migration, outage, resources, tenants};
+use crate::{examples, migration, modes, outage, resources, tenants};
 
 pub(crate) async fn run_steps(suite: &Suite, nodes: Option<&NodeControl>) -> Result<()> {
     let cluster = follow_readme(suite).await?;
@@ -34,12 +34,8 @@ pub(crate) async fn run_steps(suite: &Suite, nodes: Option<&NodeControl>) -> Res
         suite.report(&format!("{error:#}"));
     }
     of_readme.and(migrated)?;
-    suite
-        .step(
-            "with watchNamespaces, helm test runs as a tenant; requireSecurity refuses an open cluster",
-            chart_values(&cluster),
-        )
-        .await?;
+    modes::run_steps(suite).await?;
+    suite.step("with watchNamespaces, helm test runs as a tenant", chart_values(&cluster)).await?;
     if let Some(nodes) = nodes {
         let kept = outage::lock_is_kept(&cluster, nodes, Duration::from_secs(5));
         suite.step("a lock is kept while the API server is stopped and the leader crashes", kept).await?;
@@ -83,14 +79,10 @@ async fn chart_values(cluster: &KubeCluster) -> Result<()> {
     system.wait(&trust, "delete", TIMEOUT).await?;
     let mut values = values(TAG);
     values["watchNamespaces"] = json!([kube.namespace(), SYSTEM, tenants::SHOP]);
-    values["requireSecurity"] = json!(true);
     values["test"] = json!({ "endpoint": format!("https://{}.{}.svc:7700", cluster.name, kube.namespace()) });
     HelmRelease::named(&system, RELEASE).upgrade(&chart(), &values).await?;
     cluster.edit(&json!({ "security": { "tenants": [tenants::SHOP, SYSTEM] } })).await?;
     let output = system.helm(&["test", RELEASE, "--logs"]).await?;
     ensure!(output.contains("helm-test"), "the test acquired no lock: {output}");
-    let open = KubeCluster::create(kube, "open", &json!({ "replicas": 1 })).await?;
-    open.until("to be refused", |resource| is_blocked_by(resource, "SecurityRequired")).await?;
-    ensure!(open.pods().await?.is_empty(), "the open cluster has pods");
-    open.delete().await
+    Ok(())
 }

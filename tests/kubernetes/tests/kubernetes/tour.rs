@@ -37,12 +37,13 @@ pub(crate) async fn follow_readme(suite: &Suite) -> Result<KubeCluster> {
             output.contains(&format!("sa:{HOME}/default")),
             "the pod is not its ServiceAccount: {output}"
         );
+        ensure!(output.contains("\"fencing_token\":"), "curl acquired no lock: {output}");
         follow(&suite.kube, examples::CREATE).await?;
         ensure!(is(&cluster.read().await?, "Secured"), "the cluster is not secured");
         has_three_voters(&cluster).await
     };
     suite
-        .stage("the README installs the operator, and a pod acquires a lock as its ServiceAccount", started)
+        .stage("the README installs the operator, and a pod acquires locks as its ServiceAccount, also with curl", started)
         .await?;
     Ok(cluster)
 }
@@ -52,8 +53,12 @@ async fn begin(suite: &Suite) -> Result<(HelmRelease, KubeCluster)> {
     let started = async {
         let began = Instant::now();
         follow(&suite.kube, examples::INSTALL).await?;
-        let cluster =
-            KubeCluster::create(&suite.kube, CLUSTER, &json!({ "storage": { "size": "10Gi" } })).await?;
+        let cluster = KubeCluster::create(
+            &suite.kube,
+            CLUSTER,
+            &json!({ "storage": { "size": "10Gi" }, "security": { "mode": "Open" } }),
+        )
+        .await?;
         suite.kube.wait(&cluster.object(), "condition=Ready", TIMEOUT).await?;
         cluster.token("report").await?;
         suite.bound(FIRST_LOCK, began.elapsed(), READY_WITHIN);

@@ -1,4 +1,5 @@
 //! The upgrade suite: operator and members go back and forth between the last release and this build, under load.
+//! It has an open cluster, which names no mode, and an enforced one.
 //!
 //! `HOLDFAST_RELEASE_DIR` has the release's chart, and `.ci/run-e2e` packs its image.
 
@@ -9,9 +10,10 @@ use holdfast_crds::names;
 use k8s_openapi::api::core::v1::Pod;
 use serde_json::json;
 
+use crate::applications::add_credentials;
 use crate::changes::replacements;
 use crate::clients::LoadPod;
-use crate::cluster::{KubeCluster, fencing_token, ids};
+use crate::cluster::{KubeCluster, Members, fencing_token, ids};
 use crate::examples;
 use crate::helm_changes::undisturbed;
 use crate::helm_release::{HelmRelease, REPOSITORY, TAG, chart, values};
@@ -36,16 +38,13 @@ enum Component {
     Members,
 }
 
-/// Each operator takes over members of both versions, and rolls an upgrade. The new one also rolls the downgrade.
-const CHANGES: [(Component, &str); 8] = [
+/// Each operator takes over members of both versions. The new one rolls the upgrade and the downgrade.
+const CHANGES: [(Component, &str); 5] = [
     (Component::Operator, NEW),
     (Component::Members, NEW),
     (Component::Operator, OLD),
     (Component::Operator, NEW),
     (Component::Members, OLD),
-    (Component::Operator, OLD),
-    (Component::Members, NEW),
-    (Component::Operator, NEW),
 ];
 
 pub(crate) async fn run_steps(suite: &Suite) -> Result<()> {
@@ -78,15 +77,19 @@ fn chart_of(tag: &str) -> Result<PathBuf> {
 }
 
 async fn upgrade(suite: &Suite, release: &HelmRelease) -> Result<()> {
-    let spec = json!({ "replicas": 3, "storage": { "size": "1Gi" } });
-    let cluster = KubeCluster::create(&suite.kube, CLUSTER, &spec).await?;
-    let members = ids(&cluster.settled().await?);
-    let holders = [HolderPod::start(&cluster, OLD).await?, HolderPod::start(&cluster, NEW).await?];
-    let clients = LoadPod::start(&cluster, "upgrade", None).await?;
+    let mut spec = json!({ "replicas": 3, "storage": { "size": "1Gi" } });
+    let open = KubeCluster::create(&suite.kube, CLUSTER, &spec).await?;
+    spec["security"] = json!({ "mode": "Enforced" });
+    let enforced = KubeCluster::create(&suite.kube, "enforced", &spec).await?;
+    let (open, enforced) =
+        tokio::try_join!(Box::pin(InUse::start(open, false)), Box::pin(InUse::start(enforced, true)))?;
+    let both = [&open, &enforced];
+    let clients = LoadPod::start(&open.cluster, "upgrade", None).await?;
     let unprepared = async {
-        let runs = cluster.runs().await?;
+        let runs = [open.cluster.runs().await?, enforced.cluster.runs().await?];
         release.upgrade(&chart_of(OLD)?, &values(NEW)).await?;
-        undisturbed(&cluster, 599, &runs).await
+        undisturbed(&open.cluster, 599, &runs[0]).await?;
+        undisturbed(&enforced.cluster, 599, &runs[1]).await
     };
     suite
         .stage("the new operator works with the CRDs and permissions of the last release", unprepared)
@@ -99,29 +102,51 @@ async fn upgrade(suite: &Suite, release: &HelmRelease) -> Result<()> {
             match component {
                 Component::Operator => {
                     operator_tag = tag;
-                    let runs = cluster.runs().await?;
+                    let runs = [open.cluster.runs().await?, enforced.cluster.runs().await?];
                     release.upgrade(&chart_of(tag)?, &values(tag)).await?;
-                    undisturbed(&cluster, grace_seconds, &runs).await?;
+                    undisturbed(&open.cluster, grace_seconds, &runs[0]).await?;
+                    undisturbed(&enforced.cluster, grace_seconds, &runs[1]).await?;
                 }
                 Component::Members => {
                     members_tag = tag;
-                    let pods = cluster.pods().await?;
-                    cluster.edit(&json!({ "image": { "tag": tag } })).await?;
-                    replacements(&cluster, &pods).await?;
+                    tokio::try_join!(Box::pin(open.roll(tag)), Box::pin(enforced.roll(tag)))?;
                 }
             }
-            let now = ids(&cluster.settled().await?);
-            ensure!(now == members, "{members:?} became {now:?}");
             all_run(&release.operators("Running").await?, operator_tag)?;
-            all_run(&cluster.pods().await?, members_tag)?;
-            for holder in &holders {
-                holder.still_holds(&cluster).await?;
+            for used in both {
+                used.is_intact(members_tag).await?;
+                if operator_tag == NEW {
+                    status_shows_versions(&used.cluster, RELEASED_LEVEL).await?;
+                }
             }
-            if operator_tag == NEW { status_shows_versions(&cluster, RELEASED_LEVEL).await } else { Ok(()) }
+            Ok(())
         };
         suite.stage(&title, changed).await?;
     }
+    let overtaken = async {
+        let runs = open.cluster.runs().await?;
+        release.upgrade(&chart_of(OLD)?, &values(OLD)).await?;
+        undisturbed(&open.cluster, 598, &runs).await?;
+        let pods = open.cluster.pods().await?;
+        // It passes no mode, so the first open member exits and the rollout stops.
+        open.cluster.edit(&json!({ "image": { "tag": NEW } })).await?;
+        enforced.roll(NEW).await?;
+        release.upgrade(&chart(), &values(NEW)).await?;
+        for pod in &pods {
+            open.cluster.replaced(pod).await?;
+        }
+        open.is_intact(NEW).await?;
+        enforced.is_intact(NEW).await
+    };
+    suite
+        .stage(
+            "the last release's operator gets the new image first, and the new one completes that",
+            overtaken,
+        )
+        .await?;
     suite.report(&clients.finish().await?.to_string());
+    enforced.cluster.delete().await?;
+    let InUse { cluster, members, .. } = open;
     let restarted = async {
         examples::follow(&suite.kube, examples::RESTART_ALL).await?;
         let now = ids(&cluster.settled().await?);
@@ -130,6 +155,43 @@ async fn upgrade(suite: &Suite, release: &HelmRelease) -> Result<()> {
     };
     suite.stage("the guide's restart of all members keeps them", restarted).await?;
     cluster.delete().await
+}
+
+/// A cluster in which a client of each version holds a lock.
+struct InUse {
+    cluster: KubeCluster,
+    is_enforced: bool,
+    members: Members,
+    holders: [HolderPod; 2],
+}
+
+impl InUse {
+    async fn start(cluster: KubeCluster, is_enforced: bool) -> Result<Self> {
+        let members = ids(&cluster.settled().await?);
+        let holders = [HolderPod::start(&cluster, OLD).await?, HolderPod::start(&cluster, NEW).await?];
+        Ok(Self { cluster, is_enforced, members, holders })
+    }
+
+    async fn roll(&self, tag: &str) -> Result<()> {
+        let pods = self.cluster.pods().await?;
+        self.cluster.edit(&json!({ "image": { "tag": tag } })).await?;
+        replacements(&self.cluster, &pods).await?;
+        self.is_intact(tag).await
+    }
+
+    /// Checks that it runs the image with this tag, and has kept its members, its mode and its locks.
+    async fn is_intact(&self, tag: &str) -> Result<()> {
+        let Self { cluster, is_enforced, members, holders } = self;
+        let now = ids(&cluster.settled().await?);
+        ensure!(now == *members, "{members:?} became {now:?}");
+        all_run(&cluster.pods().await?, tag)?;
+        let is_open = cluster.view_of(&names::pod(&cluster.name, 0)).await.is_ok();
+        ensure!(is_open != *is_enforced, "{} serves an anonymous caller: {is_open}", cluster.name);
+        for holder in holders {
+            holder.still_holds(cluster).await?;
+        }
+        Ok(())
+    }
 }
 
 /// Raises the level of the last release's members once a condition says that it is due, which must restart none of them.
@@ -188,7 +250,11 @@ async fn status_shows_versions(cluster: &KubeCluster, level: u64) -> Result<()> 
         for slot in 0..3 {
             let name = names::pod(&cluster.name, u32::try_from(slot)?);
             let shown = &status["members"][slot];
-            let version = cluster.view_of(&name).await?.version.context("a member reports its version")?;
+            let version = cluster
+                .view_in(&cluster.pod(&name).await?)
+                .await?
+                .version
+                .context("a member reports its version")?;
             ensure!(shown["name"] == name && shown["version"] == version, "{name} runs {version}: {status}");
             ensure!(
                 Some(RELEASED_LEVEL) <= shown["supportedLevel"].as_u64(),
@@ -209,16 +275,21 @@ struct HolderPod {
 
 impl HolderPod {
     async fn start(cluster: &KubeCluster, tag: &str) -> Result<Self> {
-        let name = format!("holder-{tag}");
+        let name = format!("{}-holder-{tag}", cluster.name);
         let endpoint = format!("http://{}:7700", names::client_service(&cluster.name));
-        let container = json!({
+        let mut container = json!({
             "name": "holder",
             "image": format!("{REPOSITORY}:{tag}"),
             // The image has no other program that keeps running.
             "args": ["lock", "run", name, "--", "holdfast", "config", "watch", "unused/"],
-            "env": [{ "name": "HOLDFAST_ENDPOINT", "value": endpoint }],
         });
-        cluster.kube.run_pod(&name, container, json!({})).await?;
+        let mut spec = json!({});
+        if cluster.is_secured().await? {
+            add_credentials(cluster, &mut container, &mut spec);
+        } else {
+            container["env"] = json!([{ "name": "HOLDFAST_ENDPOINT", "value": endpoint }]);
+        }
+        cluster.kube.run_pod(&name, container, spec).await?;
         let token =
             eventually("the lock to be held", TIMEOUT, async || Self::token(cluster, &name).await).await?;
         Ok(Self { name, token })
