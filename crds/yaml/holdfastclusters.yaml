@@ -2130,7 +2130,7 @@ spec:
                   beganOpen:
                     default: false
                     description: |-
-                      True if the cluster was founded open. Its trust ConfigMaps then name no
+                      True if the cluster was bootstrapped open. Its trust ConfigMaps then name no
                       Holdfast namespace, so that clients keep the one that they use.
                     type: boolean
                   caFingerprints:

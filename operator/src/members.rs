@@ -231,7 +231,7 @@ pub(crate) fn serves_tls(cluster: &HoldfastCluster) -> bool {
     security_status(cluster).is_some_and(|security| security.serves_tls)
 }
 
-/// Whether a secured cluster was founded open.
+/// Whether a secured cluster was bootstrapped open.
 pub(crate) fn began_open(cluster: &HoldfastCluster) -> bool {
     security_status(cluster).is_some_and(|security| security.began_open)
 }

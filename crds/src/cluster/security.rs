@@ -238,7 +238,7 @@ pub struct SecurityStatus {
     pub mode: Option<SecurityMode>,
     /// True if every member serves TLS.
     pub serves_tls: bool,
-    /// True if the cluster was founded open. Its trust ConfigMaps then name no
+    /// True if the cluster was bootstrapped open. Its trust ConfigMaps then name no
     /// Holdfast namespace, so that clients keep the one that they use.
     pub began_open: bool,
     /// True once the issuer keys, bindings and trust ConfigMaps have first been in

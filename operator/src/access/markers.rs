@@ -5,7 +5,7 @@ use holdfast_api::access::{Resource, Role, Rule, Verb};
 
 use crate::access::records::{Origin, Policy, PolicyKind, PolicyRecord};
 
-/// The cluster was founded open, so the clients of a copy stay in the same Holdfast namespace.
+/// The cluster was bootstrapped open, so the clients of a copy stay in the same Holdfast namespace.
 pub(super) const BEGAN_OPEN: &str = "k8s-began-open";
 /// The cluster has `spec.standby`, and so keeps the certificates of another region. The value is the fingerprint of that
 /// region's certificate, once the pods of this one can reach and trust it.

@@ -38,7 +38,7 @@ pub(super) struct PlanInputs<'a> {
     pub(super) namespaces: &'a BTreeMap<String, TenantNamespace>,
     pub(super) accesses: &'a AccessList,
     pub(super) current: &'a Policy,
-    /// Whether the status says that the cluster was founded open.
+    /// Whether the status says that the cluster was bootstrapped open.
     pub(super) began_open: bool,
     /// Present if the cluster has `spec.standby`.
     pub(super) region: Option<Region<'a>>,

@@ -87,7 +87,7 @@ pub(super) struct TrustMaps<'a> {
     name: String,
     /// By namespace.
     existing: BTreeMap<String, ConfigMap>,
-    /// Whether the policy records that the cluster was founded open. Until it is read, the ConfigMaps show that.
+    /// Whether the policy records that the cluster was bootstrapped open. Until it is read, the ConfigMaps show that.
     pub(super) began_open: bool,
 }
 

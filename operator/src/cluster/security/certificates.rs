@@ -27,7 +27,7 @@ const SECRET_CA_KEY: &str = "ca.key";
 const ANNOTATION_ROTATION: &str = "holdfast.dev/ca-rotation";
 /// Annotation on the TLS Secret: the time at which the overlap of a CA rotation began.
 const ANNOTATION_OVERLAP_START: &str = "holdfast.dev/ca-overlap-start";
-/// Annotation on the TLS Secret: the cluster was founded open.
+/// Annotation on the TLS Secret: the cluster was bootstrapped open.
 const ANNOTATION_BEGAN_OPEN: &str = "holdfast.dev/began-open";
 
 fn unavailable(reason: String) -> Blocked {
@@ -63,7 +63,7 @@ pub(super) fn state_of(secret: &Secret) -> Option<TlsState> {
     Some(TlsState { set: parse(secret).ok()?, rotation })
 }
 
-/// Whether the TLS Secret records that the cluster was founded open.
+/// Whether the TLS Secret records that the cluster was bootstrapped open.
 pub(super) fn began_open(secret: &Secret) -> bool {
     secret.annotations().contains_key(ANNOTATION_BEGAN_OPEN)
 }
@@ -88,7 +88,7 @@ impl Certificates<'_> {
         }
     }
 
-    /// Records in the TLS Secret that the cluster is founded open.
+    /// Records in the TLS Secret that the cluster is bootstrapped open.
     pub(super) async fn mark_began_open(self, tls: &Secret) -> Result<(), Blocked> {
         let mut marked = tls.clone();
         marked.annotations_mut().insert(ANNOTATION_BEGAN_OPEN.to_owned(), "true".to_owned());

@@ -135,7 +135,7 @@ fn modes_in_use(desired: &Desired, observation: &Observation) -> Vec<Option<Secu
     all.filter(|(mode, is_refused)| mode.is_some() || !is_refused).map(|(mode, _)| mode).collect()
 }
 
-/// A TLS Secret without the mark stands for a cluster that was founded secured. This marks one that was written
+/// A TLS Secret without the mark stands for a cluster that was bootstrapped secured. This marks one that was written
 /// before the cluster began, while it was still meant to be secured.
 async fn of_open(certificates: Certificates<'_>, observation: &Observation) -> SecurityOutcome {
     let desired = certificates.desired;

@@ -71,7 +71,8 @@ async fn value(cluster: &KubeCluster) -> Result<()> {
 
 async fn secret_value(cluster: &KubeCluster) -> Result<()> {
     let kube = &cluster.kube;
-    let (key, value) = ("db/password", "planted-in-a-secret");
+    let key = "db/password";
+    let value = "planted-in-a-secret";
     let object = "holdfastconfigs/password";
     kube.kubectl(&["create", "secret", "generic", "db", &format!("--from-literal=password={value}")]).await?;
     let source = json!({ "secretKeyRef": { "name": "db", "key": "password" } });
