@@ -127,8 +127,11 @@ impl<T, const N: usize> SecretFiles<T, N> {
         Ok((Self { sources, bytes_max, load, sender, is_outdated, last_polled, last_handled }, secret))
     }
 
-    /// Polls the files forever.
+    /// Polls the files forever. A pipe has its contents only once, so those stay.
     pub(crate) async fn follow(mut self) {
+        if self.sources.iter().any(|(_, path)| path.metadata().is_ok_and(|found| !found.is_file())) {
+            return;
+        }
         loop {
             tokio::time::sleep(POLL_PERIOD).await;
             self.poll().await;

@@ -119,7 +119,7 @@ impl Handle {
         let mut logged = String::new();
         loop {
             next_check().await;
-            let first = self.inner.data.keys().offered().first().copied();
+            let first = self.offered_keys().first().copied();
             let is_due =
                 |key: &KeyFingerprint| self.status().leading.is_some() && Some(*key) != self.encryption_key();
             let Some(key) = first.filter(is_due) else {

@@ -115,12 +115,19 @@ impl Handle {
         let list = state.key_list().including(&log.key_list());
         KeyReport {
             key,
-            offered: self.inner.data.keys().offered(),
+            offered: self.offered_keys(),
             needed: Vec::from_iter(list.keys().chain(key).collect::<BTreeSet<_>>()),
             is_encrypted: !list.has_plaintext(),
             lacking_bytes: 0,
             activity: self.inner.encryption.activity.lock().clone(),
         }
+    }
+
+    /// Returns the keys that this node asks the cluster to use. While its data has no key, the loss of the file must not leave it in
+    /// plaintext. Afterwards, that loss must show, because the node could not restart.
+    pub(super) fn offered_keys(&self) -> Vec<KeyFingerprint> {
+        let keys = self.inner.data.keys();
+        if self.encryption_key().is_none() { keys.accepted() } else { keys.in_file() }
     }
 
     pub(crate) async fn key_report_with_space(&self) -> KeyReport {

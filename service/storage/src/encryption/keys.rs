@@ -28,7 +28,7 @@ impl fmt::Debug for Keys {
 impl Keys {
     pub fn new(file: Option<Secret<KeyRing>>) -> Self {
         let keys = Self { file, known: Arc::default() };
-        keys.learn();
+        keys.accepted();
         keys
     }
 
@@ -38,13 +38,13 @@ impl Keys {
     }
 
     /// Returns the keys that the next start would find in the file, in their order.
-    pub fn offered(&self) -> Vec<KeyFingerprint> {
-        let keys = self.learn();
+    pub fn in_file(&self) -> Vec<KeyFingerprint> {
+        let keys = self.accepted();
         if self.file.as_ref().is_some_and(Secret::is_outdated) { Vec::new() } else { keys }
     }
 
-    /// Adds the keys of the file's last valid contents to the known ones, and returns them.
-    fn learn(&self) -> Vec<KeyFingerprint> {
+    /// Returns the keys of the file's last valid contents, which are known from then on.
+    pub fn accepted(&self) -> Vec<KeyFingerprint> {
         let Some(file) = &self.file else { return Vec::new() };
         let ciphers: Vec<Cipher> = file.current().all().iter().map(Cipher::new).collect();
         let offered = ciphers.iter().map(|cipher| cipher.fingerprint).collect();
@@ -59,7 +59,7 @@ impl Keys {
 
     /// Returns the first key of the file's last valid contents.
     pub fn first(&self) -> Option<KeyFingerprint> {
-        self.learn().first().copied()
+        self.accepted().first().copied()
     }
 
     /// Checks that the process has these keys.
@@ -67,7 +67,7 @@ impl Keys {
     /// # Errors
     /// [`EncryptionError::KeyMissing`], with all that it lacks.
     pub fn require(&self, keys: impl IntoIterator<Item = KeyFingerprint>) -> Result<(), EncryptionError> {
-        let offered = self.offered();
+        let offered = self.in_file();
         let needed: Vec<_> = keys.into_iter().filter(|key| self.find(*key).is_none()).collect();
         if needed.is_empty() { Ok(()) } else { Err(EncryptionError::KeyMissing { needed, offered }) }
     }
@@ -78,7 +78,7 @@ impl Keys {
 
     pub(super) fn cipher(&self, key: KeyFingerprint) -> Result<Arc<Cipher>, EncryptionError> {
         self.find(key)
-            .ok_or_else(|| EncryptionError::KeyMissing { needed: vec![key], offered: self.offered() })
+            .ok_or_else(|| EncryptionError::KeyMissing { needed: vec![key], offered: self.in_file() })
     }
 
     pub(super) fn decrypt(

@@ -1,9 +1,13 @@
 //! No value is in any file, however it got there.
 
+use std::process::Command;
+
 use anyhow::{Result, ensure};
 use holdfast_api::client::Client;
 use holdfast_etcd_wire::{PutRequest, PutResponse};
-use holdfast_tests::harness::{Access, Binary, Cluster, GrpcClient, Node, NodeOptions, Scratch, Shell};
+use holdfast_tests::harness::{
+    Access, Binary, Cluster, GrpcClient, Node, NodeOptions, Polled, Scratch, Shell, poll,
+};
 use holdfast_zookeeper_wire::{Client as TreeClient, ConnectRequest, Request};
 use serde_json::json;
 
@@ -158,5 +162,37 @@ async fn a_cluster_that_is_founded_with_a_key_has_no_plaintext_from_its_first_wr
     let audited =
         log.lines().filter(|line| line.contains("set-encryption-key") && line.contains(&fingerprint(1)));
     ensure!(audited.count() == 1, "{log}");
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_key_that_came_through_a_pipe_or_whose_file_is_gone_still_encrypts() -> Result<()> {
+    for is_pipe in [true, false] {
+        let keys = KeyFile::with(&[1])?;
+        if is_pipe {
+            std::fs::remove_file(keys.path())?;
+            ensure!(Command::new("mkfifo").arg(keys.path()).status()?.success());
+            let path = keys.path();
+            std::thread::spawn(move || std::fs::write(path, super::key(1)));
+        }
+        let mut cluster = Cluster::launch(1, &keys.options()).await?;
+        if !is_pipe {
+            std::fs::remove_file(keys.path())?;
+            let node = &cluster.nodes()[0];
+            let has_noticed = async || match node.log_tail() {
+                log if log.contains("failed to reload secret file") => Polled::Ready(()),
+                log => Polled::NotYet(log),
+            };
+            poll("the node to miss its file", super::TIMEOUT, has_noticed).await?;
+        }
+        cluster.bootstrap().await?;
+        let secret = random_text(40);
+        put(&client(&cluster)?, "password", &secret).await?;
+        // Only the node whose file is gone could not restart.
+        let view = client(&cluster)?.cluster_encryption().await?.value;
+        ensure!(view.key == Some(fingerprint(1)) && view.complete == is_pipe, "{view:?}");
+        ensure!(cluster.node_mut(0).stop().await?.success());
+        ensure!(files_with(cluster.nodes()[0].data_dir(), &secret)?.is_empty());
+    }
     Ok(())
 }
