@@ -1,6 +1,7 @@
 //! The commands of `holdfast` that are clients of a cluster, and the output and error handling that all commands share.
 
 pub mod access;
+mod bootstrap;
 mod child;
 pub mod cluster;
 pub mod config;

@@ -251,11 +251,6 @@ impl ClientTarget {
         target
     }
 
-    /// Returns the number of endpoints.
-    pub(crate) const fn endpoint_count(&self) -> usize {
-        self.endpoints.count
-    }
-
     /// Returns the variables with which a child process reaches the same cluster as the same subject.
     pub(crate) fn child_variables(&self) -> Vec<(&'static str, OsString)> {
         let mut variables = vec![("HOLDFAST_ENDPOINT", self.endpoints.listed.replace(", ", ",").into())];

@@ -100,6 +100,11 @@ impl ClusterClient {
         self.endpoints.for_status_of(address, retries).map(Self::new)
     }
 
+    /// Returns a client for each endpoint.
+    pub(crate) fn each(&self) -> Result<Vec<Self>, Fatal> {
+        self.client().endpoints().map(|url| self.endpoints.only(&[url]).map(Self::new)).collect()
+    }
+
     /// Returns the endpoints that lead to members of one cluster, because applications list those of both regions. If none is known
     /// to, these are the ones that do not respond, or else all.
     pub(crate) async fn of_cluster(&self, cluster_id: &str) -> Result<Self, Fatal> {

@@ -158,7 +158,25 @@ fn remove_and_reject(shell: &ClusterShell, endpoints: &[String], n1: &str, n2: &
     ensure!(message.contains("127.0.0.1:1") && message.contains("HOLDFAST_ENDPOINT"), "{message}");
     let message = shell.refusal(USAGE, &["status", "--endpoint", "ftp://127.0.0.1"])?;
     ensure!(message.contains("ftp://127.0.0.1"), "{message}");
-    let message = shell.refusal(USAGE, &["bootstrap", "--endpoint", "127.0.0.1:1,127.0.0.1:2"])?;
-    ensure!(message.contains("one --endpoint"), "{message}");
+    Ok(())
+}
+
+#[tokio::test]
+async fn bootstrap_forms_one_cluster_of_all_endpoints_or_changes_nothing() -> Result<()> {
+    let cluster = Cluster::launch(3, &NodeOptions::default()).await?;
+    let [first, second, third] = &cluster.endpoints()[..] else { anyhow::bail!("three nodes") };
+    let at = |endpoints: &[&str]| Shell::at(&[endpoints.join(",")]).map(ClusterShell);
+    at(&[first, "http://127.0.0.1:1"])?.refusal(UNAVAILABLE, &["bootstrap", "--timeout", "1s"])?;
+    ensure!(cluster.status(0).await?.phase == "waiting");
+    for done in ["bootstrapped with n0", "already bootstrapped with n0"] {
+        let text = at(&[first, second])?.table(&["bootstrap"])?;
+        ensure!(text.contains(done) && text.contains("n1 ("), "{text}");
+    }
+    ensure!(row(&at(&[first])?.table(&["status"])?, "n1")?[2] == "voter");
+
+    // As after the loss of the first node's disk.
+    let message = at(&[third, second])?.refusal(CONFLICT, &["bootstrap"])?;
+    ensure!(message.contains("already belongs to cluster"), "{message}");
+    ensure!(cluster.status(2).await?.phase == "waiting");
     Ok(())
 }
