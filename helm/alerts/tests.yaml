@@ -62,6 +62,15 @@ tests:
         exp_samples: [{value: 1, labels: 'ALERTS{alertname="HoldfastCertificateExpiring",alertstate="firing",severity="warning",namespace="a",job="x-nodes",pod="x-0",certificate="node"}'}]
   - interval: 1m
     input_series:
+      - {series: 'holdfast_token_expiry_timestamp_seconds{namespace="a",job="x-nodes",pod="x-0"}', values: '1211400x59'}
+      - {series: 'holdfast_token_expiry_timestamp_seconds{namespace="a",job="x-nodes",pod="x-1"}', values: '0x59'}
+    alert_rule_test: [{alertname: HoldfastTokenExpiring, eval_time: 29m}, {alertname: HoldfastTokenExpiring, eval_time: 45m}]
+    promql_expr_test:
+      - expr: ALERTS{alertname="HoldfastTokenExpiring"}
+        eval_time: 46m
+        exp_samples: [{value: 1, labels: 'ALERTS{alertname="HoldfastTokenExpiring",alertstate="firing",severity="warning",namespace="a",job="x-nodes",pod="x-0"}'}]
+  - interval: 1m
+    input_series:
       - {series: 'holdfast_tls_reload_failed{namespace="a",job="x-nodes",pod="x-0"}', values: '0x19 1x19'}
     alert_rule_test: [{alertname: HoldfastCertificateUnusable, eval_time: 19m}, {alertname: HoldfastCertificateUnusable, eval_time: 34m}]
     promql_expr_test:

@@ -58,6 +58,14 @@ groups:
         annotations:
           summary: "The {{ $labels.certificate }} certificate of {{ $labels.namespace }}/{{ $labels.pod }} expires within 14 days."
           description: "Clients and members cannot connect after that. Check that the operator runs, and renew the certificate if it is your own."
+      - alert: HoldfastTokenExpiring
+        expr: (holdfast_token_expiry_timestamp_seconds > 0) - time() < 14 * 86400
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A client of {{ $labels.namespace }}/{{ $labels.pod }} uses a static token that expires within 14 days."
+          description: "It is refused after that. `holdfast cluster health` names the token."
       - alert: HoldfastCertificateUnusable
         expr: holdfast_tls_reload_failed == 1
         for: 15m

@@ -46,7 +46,7 @@ async fn start_node(listeners: Listeners, config: NodeConfig) -> Result<Node, Fa
     let stop = CancellationToken::new();
     // A start that fails closes the ops port.
     let starting = stop.clone().drop_guard();
-    let ops = OpsPort::open(ops, config.hosts, stop.clone()).map_err(|error| {
+    let ops = OpsPort::open(ops, config.ops_hosts(), stop.clone()).map_err(|error| {
         Fatal::new(ExitReason::ConsensusStopped, format!("cannot start the thread for the ops port: {error}"))
     })?;
     let mut node = Node::start(config, of_member, stop.clone()).await?;

@@ -2,6 +2,7 @@
 //!
 //! [`Node`] starts and stops it. Front ends call its [`Service`](service::Service), and depend on no crate below this one.
 
+mod access_mode;
 mod admission;
 pub mod audit;
 pub mod auth;

@@ -82,7 +82,8 @@ pub struct Node {
 #[derive(Debug)]
 pub enum NodeEnd {
     Failed(Fatal),
-    /// Its cluster was replaced by the one at `--standby-of`. The next start makes it a new standby of that.
+    /// The cluster at `--standby-of` has replaced its own, or is enforced while it is open. The next start makes it a new standby,
+    /// or refuses.
     StartsOver,
 }
 
@@ -114,6 +115,8 @@ impl Node {
             listeners => listeners,
         };
         manage_volume(&config, &data)?;
+        let checked = Arc::clone(&data);
+        blocking_step(&config, move |config| crate::access_mode::check_and_record(config, &checked)).await?;
         let identity = data.identity();
         let peer_metrics = Arc::new(PeerMetrics::default());
         let link_keys =
@@ -417,13 +420,20 @@ async fn blocking(
     config: &NodeConfig,
     step: impl FnOnce(&NodeConfig) -> Result<DataDir, OpenError> + Send + 'static,
 ) -> Result<DataDir, Fatal> {
-    let moved = config.clone();
-    match tokio::task::spawn_blocking(move || step(&moved)).await {
-        Ok(done) => {
-            done.map_err(|error| open_failed(&error, damage_advice(StandbyMarker::is_in(&config.data_dir))))
-        }
-        Err(error) => Err(Fatal::new(ExitReason::StorageFailed, error.to_string())),
-    }
+    let failed = |config: &NodeConfig, error| {
+        open_failed(&error, damage_advice(StandbyMarker::is_in(&config.data_dir)))
+    };
+    blocking_step(config, move |config| step(config).map_err(|error| failed(config, error))).await
+}
+
+/// The same for any step of the start.
+async fn blocking_step<T: Send + 'static>(
+    config: &NodeConfig,
+    step: impl FnOnce(&NodeConfig) -> Result<T, Fatal> + Send + 'static,
+) -> Result<T, Fatal> {
+    let config = config.clone();
+    let done = tokio::task::spawn_blocking(move || step(&config)).await;
+    done.map_err(|error| Fatal::new(ExitReason::StorageFailed, error.to_string()))?
 }
 
 /// Checks `--cluster-id` for a node that is or was a standby. Its cluster may have replaced the one that the flag names.
@@ -439,12 +449,11 @@ fn check_expected_cluster(config: &NodeConfig, data: &DataDir, handle: &Handle) 
 /// Makes the node of a restored backup the first member of its cluster.
 async fn bootstrap_restored(config: &NodeConfig, data: &Arc<DataDir>) -> Result<(), Fatal> {
     let data = Arc::clone(data);
-    let member = config.member();
-    match tokio::task::spawn_blocking(move || raft::bootstrap_restored(&data, member)).await {
-        Ok(settled) => settled
-            .map_err(|error| start_failed(&config.data_dir, &error, damage_advice(config.standby.is_some()))),
-        Err(error) => Err(Fatal::new(ExitReason::StorageFailed, error.to_string())),
-    }
+    let bootstrap = move |config: &NodeConfig| {
+        raft::bootstrap_restored(&data, config.member())
+            .map_err(|error| start_failed(&config.data_dir, &error, damage_advice(config.standby.is_some())))
+    };
+    blocking_step(config, bootstrap).await
 }
 
 /// Returns the remedy for damaged data.

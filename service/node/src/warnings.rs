@@ -6,7 +6,6 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_core::access::Kind;
 use holdfast_runtime::scheduling::next_tick;
 use jiff::{SignedDuration, Timestamp};
 
@@ -15,8 +14,8 @@ use crate::service::Service;
 
 const CHECK_PERIOD: Duration = Duration::from_secs(1);
 const FILE_CHECK_PERIOD: Duration = Duration::from_secs(5);
-/// The time before the expiry of a certificate from which a node warns, unless a quarter of its lifetime is shorter.
-const EXPIRY_NOTICE: SignedDuration = SignedDuration::from_hours(14 * 24);
+/// The time before the expiry of a credential from which a node warns. For a certificate, it is at most a quarter of its lifetime.
+pub(crate) const EXPIRY_NOTICE: SignedDuration = SignedDuration::from_hours(14 * 24);
 
 /// Returns the flags whose secret files every user of the host can read.
 pub(crate) fn readable_secrets(config: &NodeConfig) -> Vec<&'static str> {
@@ -60,14 +59,12 @@ impl Service {
                 etcd.namespace
             ));
         }
-        // As after a restore without the old flags.
-        let follows_secured = config.standby.as_ref().is_some_and(|standby| standby.is_secure());
-        let has_policy = self.policy().records(Kind::Binding).next().is_some();
-        if !config.access_mode.is_secure() && (follows_secured || has_policy) {
-            settings.push(
-                "runs with --access open, but has the data of a secured cluster, which any client can then read".to_owned(),
-            );
+        if let Some((flag, addr)) = config.exposed_port() {
+            settings.push(format!(
+                "runs with --access open at --{flag} {addr}, so any client that reaches it can read every key and end every lock"
+            ));
         }
+        settings.extend(self.describe_expiring_tokens());
         let erase = self
             .raft
             .scrub_failure()
@@ -115,6 +112,7 @@ async fn watch_credentials(service: &Service) {
                 warnings.insert(format!("the certificate in {flag} expires at {expiry}; replace it"));
             }
         }
+        warnings.extend(service.describe_expiring_tokens().map(|detail| format!("this node {detail}")));
         for (issuer, _) in &service.config().access.jwt.clients {
             let policy = service.policy();
             if policy.issuers().next().is_some() && policy.issuers().all(|(name, _)| name != issuer) {

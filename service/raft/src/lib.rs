@@ -63,7 +63,7 @@ pub use standby::{BaseState, Followed, LogBatch, Origin, Position};
 pub use start::{StartError, StartedRaft, start};
 pub use state_machine::untrimmed::UntrimmedState;
 pub use status::{Membership, Role, Status};
-pub use stopped::{Legacy, StoppedNode};
+pub use stopped::{Legacy, StoppedNode, has_bindings};
 pub use tables::StateReader;
 
 /// The openraft instance.

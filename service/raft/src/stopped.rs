@@ -5,6 +5,7 @@ use std::io;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
+use holdfast_core::access::{AccessChange, Kind};
 use holdfast_core::domain::{
     Change, Command, OperatingCommand, Proposal, SessionSpec, Succession, SuccessionCommand, Successor,
 };
@@ -19,7 +20,7 @@ use crate::start::{OpenedStores, open};
 use crate::state_machine::{applied_row, leader_of, load_machine};
 use crate::tables::{self, LiveReader, RAFT_ROWS};
 use crate::types::{Entry, LogId, Payload};
-use crate::{EntryId, OldLeases, StartError, old_leases};
+use crate::{EntryId, OldLeases, StartError, old_leases, stored_policy};
 
 /// The rows that are copied with one write.
 const COPY_BYTES: usize = 1 << 20;
@@ -185,21 +186,8 @@ impl StoppedNode {
     }
 
     /// Visits the entries of its log that its state lacks.
-    fn visit_unapplied(&self, mut visit: impl FnMut(Entry) -> io::Result<()>) -> io::Result<()> {
-        let mut next = self.applied.map_or(0, |id| id.index + 1);
-        loop {
-            let entries = self.log.read(next, u64::MAX)?;
-            if entries.is_empty() {
-                return Ok(());
-            }
-            for entry in entries {
-                if entry.log_id.index != next || Some(entry.log_id) <= self.applied {
-                    return Err(io::Error::other(format!("log entry {next} does not follow the state")));
-                }
-                visit(entry)?;
-                next += 1;
-            }
-        }
+    fn visit_unapplied(&self, visit: impl FnMut(Entry) -> io::Result<()>) -> io::Result<()> {
+        visit_after(&self.log, self.applied, visit)
     }
 
     fn copy_rows(&self, target: &StateDb) -> Result<(), StorageError> {
@@ -217,6 +205,55 @@ impl StoppedNode {
         };
         self.state.read(|view| view.sweep(&[RAFT_ROWS], visit))?;
         written.and_then(|()| target.write(rows))
+    }
+}
+
+/// Returns whether the policy in the state of a stopped node, or in its log, has a binding.
+pub fn has_bindings(data: &DataDir) -> Result<bool, StartError> {
+    let OpenedStores { log, state, .. } = open(data)?;
+    let state = state.current();
+    let policy = stored_policy(&state).map_err(StartError::Load)?;
+    let mut names =
+        BTreeSet::from_iter(policy.records(Kind::Binding).map(|stored| stored.record.name.clone()));
+    // The state is behind the start of the log if the node stopped while it installed a snapshot.
+    let applied = applied_row(|key| state.get(key))?.last_log_id.max(log.purged().map_err(StartError::Load)?);
+    let follow_bindings = |entry: Entry| {
+        let Payload::Normal(proposal) = entry.payload else { return Ok(()) };
+        let command = Proposal::decode(&proposal.0).map_err(io::Error::other)?.command;
+        let Command::Access(change) = command.inner() else { return Ok(()) };
+        match change {
+            AccessChange::Put(record) if record.kind() == Kind::Binding => {
+                names.insert(record.name.clone());
+            }
+            AccessChange::Delete { kind: Kind::Binding, name } => {
+                names.remove(name);
+            }
+            AccessChange::Put(_) | AccessChange::Delete { .. } | AccessChange::SetKeys { .. } => {}
+        }
+        Ok(())
+    };
+    visit_after(&log, applied, follow_bindings).map_err(StartError::Load)?;
+    Ok(!names.is_empty())
+}
+
+fn visit_after(
+    log: &LogStore,
+    applied: Option<LogId>,
+    mut visit: impl FnMut(Entry) -> io::Result<()>,
+) -> io::Result<()> {
+    let mut next = applied.map_or(0, |id| id.index + 1);
+    loop {
+        let entries = log.read(next, u64::MAX)?;
+        if entries.is_empty() {
+            return Ok(());
+        }
+        for entry in entries {
+            if entry.log_id.index != next || Some(entry.log_id) <= applied {
+                return Err(io::Error::other(format!("log entry {next} does not follow the state")));
+            }
+            visit(entry)?;
+            next += 1;
+        }
     }
 }
 

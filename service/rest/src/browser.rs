@@ -4,7 +4,7 @@
 //! |---|---|
 //! | be stored as a value, and run on the API's origin | responses are sandboxed and never sniffed |
 //! | submit a form or a `no-cors` request from another origin | cross-origin writes are rejected |
-//! | point its own host name at 127.0.0.1 (DNS rebinding) | `holdfast dev` checks `Host` |
+//! | point its own host name at 127.0.0.1 (DNS rebinding) | a node that is open by default checks `Host` |
 
 use std::net::IpAddr;
 
@@ -38,8 +38,8 @@ pub(super) fn check(hosts: Hosts, request: &Request) -> Result<(), ApiError> {
     let forbidden = |detail: &str| Err(ApiError::new(ErrorCode::Forbidden, detail));
     if hosts == Hosts::Loopback && headers.get(header::HOST).is_some_and(is_foreign) {
         forbidden(
-            "`holdfast dev` accepts only localhost and loopback addresses in the Host header; use one of \
-             these, or run `holdfast serve`; nothing was changed",
+            "this node accepts only localhost and loopback addresses in the Host header; use one of \
+             these, or run `holdfast serve` with the files of `holdfast init` or with --access open; nothing was changed",
         )
     } else if !request.method().is_safe() && is_cross_origin(headers) {
         forbidden(

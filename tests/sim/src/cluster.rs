@@ -205,6 +205,9 @@ impl Cluster {
                 )
             }));
         }
+        if self.security.is_none() {
+            text += " --access open";
+        }
         let secure = self.security.iter().flat_map(|(security, _)| security.flags(AccessMode::Enforced));
         let flags = text
             .split(' ')

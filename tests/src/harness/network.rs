@@ -124,13 +124,13 @@ impl Host {
     }
 
     /// The listen addresses of a node on this host.
-    pub(crate) fn addresses(&self) -> Addresses {
+    pub fn addresses(&self) -> Addresses {
         let [api, peer, gossip, ops] = PORTS.map(|port| SocketAddr::from((self.address, port)));
         Addresses { api, peer, gossip, ops }
     }
 
     /// Builds a command that runs `program` on this host.
-    pub(crate) fn command(&self, program: &Path) -> Command {
+    pub fn command(&self, program: &Path) -> Command {
         self.namespace.command(program)
     }
 }

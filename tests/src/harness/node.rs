@@ -173,6 +173,9 @@ impl Node {
                 command.arg(flag).arg(value);
             }
         }
+        if !self.addresses.api.ip().is_loopback() {
+            command.env("HOLDFAST_ACCESS", "open");
+        }
         let optional = [self.etcd_address(), self.zookeeper_address()].map(|address| address.to_string());
         command.args(self.options.args.iter().map(|arg| {
             OPTIONAL_ADDRESSES.iter().position(|name| name == arg).map_or(arg, |at| &optional[at])

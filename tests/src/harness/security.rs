@@ -98,11 +98,13 @@ impl Security {
 
     /// The flags of a node in `mode`, each with its value.
     pub fn flags(&self, mode: AccessMode) -> Vec<(&'static str, PathBuf)> {
-        let mut flags =
-            vec![("--peer-key-file", self.peer_key_file()), ("--admin-token-file", self.admin_token_file())];
+        let mut flags = vec![
+            ("--access", mode.as_str().into()),
+            ("--peer-key-file", self.peer_key_file()),
+            ("--admin-token-file", self.admin_token_file()),
+        ];
         if mode.is_secure() {
             flags.extend([
-                ("--access", mode.as_str().into()),
                 ("--tls-cert-file", self.cert_file()),
                 ("--tls-key-file", self.key_file()),
                 ("--tls-ca-file", self.ca_file()),

@@ -106,6 +106,10 @@ pub struct Token {
     /// When the token expires, in Unix seconds. The default is 90 days after `issued_at`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expires_at: Option<u64>,
+    /// `true` for a token from a backup, which is refused until its record is put again without this field.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "schema", schema(read_only))]
+    pub suspended: Option<bool>,
 }
 
 /// An OIDC issuer, whose tokens authenticate `oidc:NAME/SUB` and `group:NAME/GROUP`.

@@ -66,7 +66,7 @@ pub(super) fn not_found<R: RecordRow>(target: &ClientTarget, verb: &str, name: &
     target.refused(ExitReason::NotFound, &what, "the policy has no such record", &advice)
 }
 
-fn show<R: RecordRow>(records: &[R]) -> Result<(), Fatal> {
+pub(super) fn show<R: RecordRow>(records: &[R]) -> Result<(), Fatal> {
     output::table(R::HEADINGS, &records.iter().map(R::row).collect::<Vec<_>>())
 }
 
@@ -107,7 +107,8 @@ impl RecordRow for Token {
 
     fn row(&self) -> Vec<String> {
         let created = or_dash(self.issued_at.map(date));
-        let expires = or_dash(self.expires_at.map(date));
+        let note = if self.suspended == Some(true) { " (suspended)" } else { "" };
+        let expires = or_dash(self.expires_at.map(date)) + note;
         vec![self.name.clone(), or_dash(self.subject.as_ref()), created, expires]
     }
 }

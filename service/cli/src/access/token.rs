@@ -7,7 +7,7 @@ use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use clap::{Args, Subcommand};
 use holdfast_api::access::Token;
 use holdfast_api::duration;
-use holdfast_runtime::exit::Fatal;
+use holdfast_runtime::exit::{ExitReason, Fatal};
 use serde_json::json;
 use sha2::{Digest, Sha256};
 
@@ -43,6 +43,22 @@ pub(super) enum TokenCommand {
         /// ID of a token, or a name
         #[arg(value_name = "ID|NAME")]
         name: String,
+    },
+    /// Make tokens valid again that a restore has suspended
+    ///
+    /// A backup can have tokens that were deleted after it. Without an argument, this lists the
+    /// suspended tokens, and fails if there are any.
+    #[command(after_help = "Examples:
+  holdfast access token resume
+  holdfast access token resume ci nightly.5f0c2a9e
+  holdfast access token resume --all")]
+    Resume {
+        /// IDs of tokens, or names
+        #[arg(value_name = "ID|NAME")]
+        names: Vec<String>,
+        /// Resume all suspended tokens
+        #[arg(long, conflicts_with = "names")]
+        all: bool,
     },
 }
 
@@ -82,6 +98,7 @@ pub(super) async fn run(command: TokenCommand, target: &ClientTarget) -> Result<
         TokenCommand::Create(args) => create(args, target).await,
         TokenCommand::List => records::list::<Token>(target).await,
         TokenCommand::Delete { name } => delete(target, &name).await,
+        TokenCommand::Resume { names, all } => resume(target, &names, all).await,
     }
 }
 
@@ -117,10 +134,41 @@ async fn create(args: CreateArgs, target: &ClientTarget) -> Result<(), Fatal> {
     })
 }
 
+/// Returns whether a token has this ID, or belongs to this name.
+fn is_named(token: &Token, name: &str) -> bool {
+    let subject = format!("token:{}", name.strip_prefix("token:").unwrap_or(name));
+    token.name == name || token.subject == Some(subject)
+}
+
+async fn resume(target: &ClientTarget, names: &[String], all: bool) -> Result<(), Fatal> {
+    let mut list = records::fetch_all::<Token>(target).await?;
+    if let Some(unknown) = names.iter().find(|name| !list.items.iter().any(|token| is_named(token, name))) {
+        return Err(records::not_found::<Token>(target, "resume", unknown));
+    }
+    let is_chosen = |token: &Token| names.is_empty() || names.iter().any(|name| is_named(token, name));
+    list.items.retain(|token| token.suspended == Some(true) && is_chosen(token));
+    if list.items.is_empty() {
+        return output::done(target.output, "no such token is suspended");
+    }
+    if names.is_empty() && !all {
+        output::result(target.output, &list, |list| records::show(&list.items))?;
+        let reason = "nothing was changed\n  \
+                      next:  delete the tokens that were deleted after the backup, then name the others or give --all";
+        return Err(Fatal::new(ExitReason::Usage, reason));
+    }
+    let mut lines = Vec::new();
+    for token in list.items {
+        let token = Token { suspended: None, ..token };
+        let written = target.client().put_record(&token).await;
+        written.map_err(|error| failed(target, &format!("resume token {}", token.name), &error))?;
+        lines.push(format!("token {} resumed", token.name));
+    }
+    output::done(target.output, &lines.join("\n"))
+}
+
 async fn delete(target: &ClientTarget, name: &str) -> Result<(), Fatal> {
     let mut tokens = records::fetch_all::<Token>(target).await?.items;
-    let subject = format!("token:{}", name.strip_prefix("token:").unwrap_or(name));
-    tokens.retain(|token| token.name == name || token.subject.as_ref() == Some(&subject));
+    tokens.retain(|token| is_named(token, name));
     if tokens.is_empty() {
         return Err(records::not_found::<Token>(target, "delete", name));
     }

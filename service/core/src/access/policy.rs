@@ -117,10 +117,16 @@ impl Policy {
         self.keys.get(source).map(Arc::as_ref)
     }
 
-    /// Returns the static token with this digest, expired or not.
+    /// Returns the record of the static token with this digest, which may be suspended.
+    #[must_use]
+    pub fn token_record(&self, digest: &TokenDigest) -> Option<&Record> {
+        self.tokens.get(digest).map(|stored| &stored.record)
+    }
+
+    /// Returns the static token with this digest, expired or not, unless it is suspended.
     #[must_use]
     pub fn token(&self, digest: &TokenDigest) -> Option<&Token> {
-        let Spec::Token(token) = &self.tokens.get(digest)?.record.spec else { return None };
+        let Spec::Token(token) = &self.token_record(digest)?.spec else { return None };
         Some(token)
     }
 
@@ -272,7 +278,7 @@ impl Policy {
                 ensure(self.rules_of(role).is_some(), || format!("the role {role} does not exist"))?;
                 None
             }
-            Spec::Token(token) => {
+            Spec::Token(token) | Spec::SuspendedToken(token) => {
                 self.tokens.get(&token.digest).map(|other| (other.record.name.as_str(), "digest"))
             }
             Spec::Issuer(issuer) => {
@@ -327,7 +333,7 @@ impl Policy {
         self.remove(kind, name);
         self.bytes[kind as usize] += size_of(&stored.record);
         self.each_index(&stored.record, |index, key| index.insert(key, &stored));
-        if let Spec::Token(token) = &stored.record.spec {
+        if let Some(token) = stored.record.spec.token() {
             self.tokens.insert(token.digest, Arc::clone(&stored));
         }
         self.records[kind as usize].insert(name.clone(), Arc::clone(&stored));
@@ -337,7 +343,7 @@ impl Policy {
         let Some(stored) = self.records[kind as usize].remove(name) else { return };
         self.bytes[kind as usize] -= size_of(&stored.record);
         self.each_index(&stored.record, |index, key| index.remove(key, name));
-        if let Spec::Token(token) = &stored.record.spec {
+        if let Some(token) = stored.record.spec.token() {
             self.tokens.remove(&token.digest);
         }
     }
@@ -361,7 +367,11 @@ impl Policy {
                     visit(&mut self.quotas_by_account, account.as_str());
                 }
             }
-            Spec::Role(_) | Spec::Token(_) | Spec::Issuer(_) | Spec::Revocation(_) => {}
+            Spec::Role(_)
+            | Spec::Token(_)
+            | Spec::SuspendedToken(_)
+            | Spec::Issuer(_)
+            | Spec::Revocation(_) => {}
         }
     }
 }

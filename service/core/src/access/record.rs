@@ -68,6 +68,16 @@ pub enum Spec {
     Issuer(Issuer),
     Revocation(Revocation),
     Quota(Quota),
+    /// A static token from a backup, which proves nothing until it is put again. It may have been deleted after the backup.
+    SuspendedToken(Token),
+}
+
+impl Spec {
+    /// Returns its static token, suspended or not.
+    #[must_use]
+    pub const fn token(&self) -> Option<&Token> {
+        if let Self::Token(token) | Self::SuspendedToken(token) = self { Some(token) } else { None }
+    }
 }
 
 /// A list of rules.
@@ -128,7 +138,7 @@ impl Record {
         match self.spec {
             Spec::Role(_) => Kind::Role,
             Spec::Binding(_) => Kind::Binding,
-            Spec::Token(_) => Kind::Token,
+            Spec::Token(_) | Spec::SuspendedToken(_) => Kind::Token,
             Spec::Issuer(_) => Kind::Issuer,
             Spec::Revocation(_) => Kind::Revocation,
             Spec::Quota(_) => Kind::Quota,
@@ -151,7 +161,7 @@ impl Record {
                 rules.iter().try_for_each(Rule::validate)
             }
             Spec::Binding(binding) => binding.validate(),
-            Spec::Token(Token { subject, .. }) => {
+            Spec::Token(Token { subject, .. }) | Spec::SuspendedToken(Token { subject, .. }) => {
                 let subject = Subject::new(subject.as_str())?;
                 ensure(subject.as_str().starts_with("token:"), || {
                     format!("the subject of a static token must have the form token:NAME, not {subject}")

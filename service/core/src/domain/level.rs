@@ -5,6 +5,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::access::{AccessChange, Record, Spec};
 use crate::domain::{Command, Fault};
 
 /// A cluster level. A node that meets data of a higher level than it supports stops before it decodes that data.
@@ -12,7 +13,7 @@ use crate::domain::{Command, Fault};
 pub struct Level(pub u32);
 
 /// The highest level that this build supports. A new command needs a level above [`FLOOR`].
-pub const LEVEL: Level = Level(6);
+pub const LEVEL: Level = Level(7);
 
 /// The lowest level at which a cluster runs: the highest of the previous release. Lower ones occur only in stored data.
 pub const FLOOR: Level = Level(6);
@@ -50,6 +51,7 @@ impl Command {
             Self::As { command, .. } | Self::Annotated { command, .. } | Self::Holding { command, .. } => {
                 command.level()
             }
+            Self::Access(AccessChange::Put(Record { spec: Spec::SuspendedToken(_), .. })) => Level(7),
             Self::Found { .. }
             | Self::Tick
             | Self::CreateNamespace { .. }

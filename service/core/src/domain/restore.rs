@@ -3,7 +3,8 @@
 //! Clients that held locks at the time of the backup have moved on, and never learn that their
 //! sessions exist in a copy of the store. The first entry of a restored store therefore ends all
 //! sessions, with everything that they own. Config and its history are kept, and so are tombstones
-//! and idempotency records. The policy is kept without its static tokens, managed bindings and issuer keys.
+//! and idempotency records. The policy is kept without its managed bindings and issuer keys, and its static
+//! tokens are suspended.
 //! Rollouts in progress are withdrawn, because they may have been aborted after the backup. The new cluster chooses
 //! its own encryption key, and is not retired. A [`RestoreKind`] can keep more.
 //!
@@ -22,7 +23,7 @@ use crate::domain::entry::Entry;
 use crate::domain::sessions::session::Session;
 use crate::domain::tables::key::{KeyRange, KeyReader};
 use crate::domain::{
-    Contact, EndReason, FLOOR, Fault, OperatingState, Predecessor, Replacement, Table, Tables, tables::key,
+    Contact, EndReason, Fault, LEVEL, OperatingState, Predecessor, Replacement, Table, Tables, tables::key,
     tables::record,
 };
 use crate::limits::{EXPIRE_OWNED_MAX, EXPIRE_SESSIONS_MAX, PAGE_ROWS_MAX};
@@ -83,8 +84,8 @@ impl<T: Tables> Batch<'_, T> {
             "the restored revision is lower than the backup's revision"
         );
 
-        // A restore is in no log, so it needs no rule of the level of its copy.
-        self.meta.level = self.meta.level.max(FLOOR);
+        // A restore is in no log, so it needs no rule of the level of its copy. Its cluster is new, and so has every feature.
+        self.meta.level = self.meta.level.max(LEVEL);
         let more = self.entry().restore_step(kind, lineage, &mut RestoreProgress::default())?;
         if !more {
             self.entry().set_encryption_key(None)?;

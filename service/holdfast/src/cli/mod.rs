@@ -2,6 +2,7 @@
 //!
 //! ```text
 //!   dev, serve           run nodes in this process
+//!   init                 writes the files of a secured cluster
 //!   lock, config,        clients of a cluster, configured by the global flags;
 //!   session, namespace,  all but `backup` are in `holdfast-cli`
 //!   cluster, backup,
@@ -13,11 +14,13 @@
 //! ```
 
 mod dev;
+mod init;
 mod new_cluster;
 mod prune;
 mod recover;
 mod repair;
 mod restore;
+mod secure_files;
 mod serve;
 mod standby;
 
@@ -52,6 +55,7 @@ use holdfast_runtime::scheduling::node_runtime;
 
 use crate::cli::backup::BackupArgs;
 use crate::cli::dev::DevArgs;
+use crate::cli::init::InitArgs;
 use crate::cli::manual::{CompletionsArgs, ManArgs};
 use crate::cli::prune::PruneArgs;
 use crate::cli::recover::RecoverArgs;
@@ -156,6 +160,7 @@ enum Command {
     /// Works offline. Keys are restored with their revisions and history. All sessions end,
     /// along with their claims and ephemeral keys, so no lock is held afterwards. No revision
     /// or fencing token is issued twice, except with --move if the old cluster has gone on.
+    /// Static tokens are suspended until `holdfast access token resume`.
     /// Give --quiet-period, or a lock can be granted while its old holder is still working.
     ///
     /// Start the node with `holdfast serve`, then start the other nodes on empty data
@@ -170,7 +175,7 @@ enum Command {
     /// the others. The old data is kept in PATH.before-restore-N.
     ///
     /// Like a restore, it ends all sessions and raises the fencing tokens. Unlike one, it keeps
-    /// the static tokens, and its quiet period defaults to auto.
+    /// a member's static tokens valid, and its quiet period defaults to auto.
     #[command(verbatim_doc_comment)]
     Recover(RecoverArgs),
     /// Switch to a standby, which `holdfast serve --standby-of` runs in another region
@@ -200,6 +205,15 @@ enum Command {
   holdfast dev --secure
   holdfast dev --nodes 1 --data-dir .holdfast")]
     Dev(DevArgs),
+    /// Create the secrets and the settings of a secured cluster on hosts
+    ///
+    /// Writes a CA, a certificate for all hosts, the keys and the admin token, with node.yaml
+    /// for `holdfast serve --config` and client.env for the administrator's shell.
+    ///
+    /// Run it again to add a host, or to renew the certificate in the last 30 days of its year.
+    /// It then replaces only the certificate, which keeps its earlier names.
+    #[command(verbatim_doc_comment)]
+    Init(InitArgs),
     /// Run one node
     ///
     /// The node runs until it receives SIGTERM or SIGINT; a leader transfers leadership before
@@ -234,8 +248,9 @@ enum Command {
 }
 
 /// The commands that contact no cluster. Giving one of them a global flag is an error.
-const LOCAL_COMMANDS: [&str; 12] = [
+const LOCAL_COMMANDS: [&str; 13] = [
     "dev",
+    "init",
     "serve",
     "backup verify",
     "backup list",
@@ -310,6 +325,7 @@ pub fn run() -> ExitCode {
                 holdfast_cli::switchover::run(args, target).await
             })
         }
+        Command::Init(args) => finish(init::run(&args)),
         Command::Prune(args) => finish(prune::run(&args)),
         Command::Repair(args) => finish(repair::run(&args)),
         Command::Dev(args) => serve_until_end(dev::run(args), Fatal::report_as_text),

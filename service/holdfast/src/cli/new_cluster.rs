@@ -89,7 +89,6 @@ impl NewClusterArgs {
             etcd_namespace: NamespaceName::default_namespace(),
             encryption,
             old_keys: keys,
-            drops_tokens: false,
             kind,
             quiet: self.quiet_period.unwrap_or(quiet),
         })
@@ -149,8 +148,11 @@ impl NewClusterArgs {
         }
         let key_file = self.encryption_key_file.iter().filter(|_| !self.plaintext);
         flags.extend(key_file.map(|path| format!(" --encryption-key-file {}", path.display())));
+        if restored.access_mode.is_secure() {
+            flags += " --config NODE.yaml";
+        }
         lines.extend(quiet.iter().flat_map(describe_quiet));
-        lines.extend(policy.iter().flat_map(|policy| describe_policy(policy, request)));
+        lines.extend(policy.iter().flat_map(|policy| describe_policy(policy)));
         if let Some(kept) = kept {
             lines.push(format!("kept      {} (the previous data)", kept.display()));
             lines.push(
@@ -161,8 +163,7 @@ impl NewClusterArgs {
             "next      start the node: holdfast serve --data-dir {}{flags}",
             self.data_dir.display()
         ));
-        // The data does not record them, so a command without them would open a secured cluster.
-        lines.push("          with the old settings for addresses and security, such as --access enforced, but no --standby-of".to_owned());
+        lines.push("          with the old settings, but no --standby-of".to_owned());
         lines.push(
             "          add nodes with empty data directories: holdfast cluster add --wait NODE_API_URL"
                 .to_owned(),
@@ -194,12 +195,17 @@ fn describe_quiet(Quiet { period_ms, longest, covers_unseen, .. }: &Quiet) -> Ve
 }
 
 /// Lists the restored bindings, because an administrator may have deleted some of them since the backup.
-fn describe_policy(
-    policy: &Policy,
-    &RestoreRequest { kind, drops_tokens, .. }: &RestoreRequest<'_>,
-) -> Vec<String> {
-    let tokens = if kind == RestoreKind::Backup || drops_tokens { "all static tokens, and " } else { "" };
-    let mut lines = vec![format!("dropped   {tokens}the bindings that a controller manages")];
+fn describe_policy(policy: &Policy) -> Vec<String> {
+    let mut lines = vec!["dropped   the bindings that a controller manages".to_owned()];
+    let suspended = policy
+        .records(Kind::Token)
+        .filter(|stored| matches!(stored.record.spec, Spec::SuspendedToken(_)))
+        .count();
+    if suspended > 0 {
+        lines.push(format!(
+            "tokens    {suspended} suspended, because some may have been deleted since; see `holdfast access token resume`"
+        ));
+    }
     let count = policy.records(Kind::Binding).count();
     lines.push(format!(
         "bindings  {count} restored; repeat the deletions and revocations made since the backup"

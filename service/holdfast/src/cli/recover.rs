@@ -6,10 +6,9 @@ use clap::Args;
 use holdfast_api::terminal::printable;
 use holdfast_cli::output;
 use holdfast_cli::survey::{Relation, related_nodes};
-use holdfast_core::access::Kind;
 use holdfast_core::domain::RestoreKind;
 use holdfast_node::backup::{
-    Manifest, NodeAddresses, QuietPeriod, Restoration, RestoreRequest, Survivor, earlier_rebuild,
+    Manifest, NodeAddresses, QuietPeriod, RestoreRequest, Survivor, earlier_rebuild,
 };
 use holdfast_node::data_refused;
 use holdfast_runtime::exit::{ExitReason, Fatal};
@@ -36,9 +35,6 @@ pub(super) struct RecoverArgs {
     /// Use this backup instead of the directory's data: a file or an s3:// URL
     #[arg(long, value_name = "FILE", requires = "cluster_id", group = "mode")]
     from_backup: Option<PathBuf>,
-    /// Delete the backup's static tokens, as `restore` does, because some may have been revoked since
-    #[arg(long, env = "HOLDFAST_RECOVER_DROP_TOKENS", requires = "from_backup")]
-    drop_tokens: bool,
     /// Only move the old data aside, so that the node can join the new cluster
     #[arg(long, requires = "cluster_id", group = "mode")]
     set_aside: bool,
@@ -75,25 +71,12 @@ pub(super) fn run(args: &RecoverArgs) -> Result<(), Fatal> {
         }
         // The result of an earlier attempt must not be set aside, and `restore` recognizes it.
         let replace = matches!(occupant, Some(Occupant::Node(_) | Occupant::Unusable(_)));
-        let request = RestoreRequest { replace, drops_tokens: args.drop_tokens, ..request };
+        let request = RestoreRequest { replace, ..request };
         let advice = "use --set-aside first, with the --cluster-id of that data";
         let check = |manifest: Manifest| check_none_runs(args, &manifest.addresses.unwrap_or_default());
-        let restored = restore_file(file, &args.source, &args.cluster, &request, advice, Some(&check))?;
-        warn_of_tokens(&restored);
-        return Ok(());
+        return restore_file(file, &args.source, &args.cluster, &request, advice, Some(&check));
     }
     rebuild(args, &request, occupant)
-}
-
-fn warn_of_tokens(restored: &Restoration) {
-    let tokens = restored.policy.iter().flat_map(|policy| policy.records(Kind::Token));
-    let names = Vec::from_iter(tokens.map(|token| token.record.name.as_str())).join(", ");
-    if !names.is_empty() {
-        output::warning(&format!(
-            "these static tokens are valid again, even if they were revoked after the backup: {}; --drop-tokens deletes them",
-            printable(&names)
-        ));
-    }
 }
 
 fn check_cluster(dir: &Path, node: &NodeIdentity, expected: &str) -> Result<(), Fatal> {

@@ -72,7 +72,7 @@ pub(super) fn run(args: RestoreArgs) -> Result<(), Fatal> {
                     start it only after all old leases have run out, or restore with --quiet-period auto";
         confirm::accept_risk(risk, yes)?;
     }
-    restore_file(&file, &source, &cluster, &request, advice, None).map(drop)
+    restore_file(&file, &source, &cluster, &request, advice, None)
 }
 
 /// Refuses to roll back a region that has handed over. Data that cannot be read may be the reason for the restore.
@@ -94,7 +94,7 @@ pub(super) fn restore_file(
     request: &RestoreRequest<'_>,
     advice: &str,
     check: Option<ManifestCheck<'_>>,
-) -> Result<Restoration, Fatal> {
+) -> Result<(), Fatal> {
     let identities = source.identities()?;
     let location = source::location(file)?;
     let origin =
@@ -129,12 +129,7 @@ pub(super) fn restore_file(
              with readable data",
         );
     }
-    if restored.was_secured() {
-        output::warning(
-            "the old cluster was secured; a node that starts without --access enforced opens its data to any client",
-        );
-    }
-    Ok(restored)
+    Ok(())
 }
 
 /// Returns the error for a backup that cannot be used.

@@ -14,15 +14,16 @@ use crate::server::{self, Listeners};
 use crate::{systemd, telemetry};
 
 /// The example in the help.
-pub(super) const EXAMPLE: &str = "Example:
-  holdfast serve --name n1 --data-dir /var/lib/holdfast \\
+pub(super) const EXAMPLE: &str = "Examples:
+  holdfast serve --config /etc/holdfast/node.yaml --advertise-host n1.example.org
+  holdfast serve --access open --data-dir /var/lib/holdfast \\
     --api-addr 10.0.0.1:7700 --peer-addr 10.0.0.1:7701";
 
 /// The exit codes in the long help.
 const EXIT_CODES: &str = "\
 Exit codes:
   0   stopped by SIGTERM or SIGINT
-  2   invalid flag or configuration
+  2   invalid flag or configuration, or the data needs a stronger access mode
   10  the data directory is in use by another process
   11  the data directory is not writable; the data is untouched
   12  the data directory belongs to another cluster, node or role, or is not Holdfast's
@@ -68,7 +69,10 @@ pub(super) async fn run(args: ServeArgs) -> Result<(), Fatal> {
     };
     let service = node.service();
     match service.config().access_mode {
-        AccessMode::Open => tracing::warn!("{}", exposure(service.config())),
+        AccessMode::Open => tracing::warn!(
+            "no access control is configured for data: any client that can reach the API can read and write all keys \
+             and acquire any lock"
+        ),
         AccessMode::Permissive => tracing::warn!(
             "the access mode is permissive: plaintext is accepted, and the policy is only reported, so any \
              client that can reach the API can read and write all keys and acquire any lock"
@@ -117,25 +121,4 @@ fn start_again() -> Fatal {
         ExitReason::ConsensusStopped,
         format!("cannot start again as a standby: {error}; start the node once more"),
     )
-}
-
-/// Describes the access that an open node's configuration leaves unprotected.
-fn exposure(config: &NodeConfig) -> String {
-    let api = match config.admin_token_file {
-        None => "any client that can reach the API has full access",
-        Some(_) if config.protect_history => {
-            "any client that can reach the API can read and write all keys and acquire any lock (only \
-             cluster changes, backups, forced releases and deleting history require an admin token)"
-        }
-        Some(_) => {
-            "any client that can reach the API can read and write all keys and acquire any lock (only \
-             cluster changes, backups and forced releases require an admin token), and can erase their \
-             history unless you add --protect-history=true"
-        }
-    };
-    let peers = match config.peer_key_file.as_ref().filter(|_| !config.peer_key_optional) {
-        None => "any host that can reach the peer port can impersonate a node",
-        Some(_) => "peer connections are authenticated with the peer key but not encrypted",
-    };
-    format!("no access control is configured for data: {api}; {peers}")
 }

@@ -35,7 +35,8 @@ fn describe(record: &Record) -> Value {
             let namespace = namespace.as_ref().map_or("*", |name| name.as_str());
             json!({ "role": role, "subjects": subjects, "namespace": namespace })
         }
-        Spec::Token(Token { subject, expires_ms, .. }) => {
+        Spec::Token(Token { subject, expires_ms, .. })
+        | Spec::SuspendedToken(Token { subject, expires_ms, .. }) => {
             json!({ "subject": subject, "expires_at": expires_ms.map(|ms| ms / 1000) })
         }
         Spec::Issuer(Issuer { url, audience, groups_claim, ca_pem }) => {

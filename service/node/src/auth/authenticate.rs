@@ -2,7 +2,7 @@
 
 use std::time::{Duration, SystemTime};
 
-use holdfast_core::access::{Actor, KeySource, Requester, TokenDigest};
+use holdfast_core::access::{Actor, KeySource, Requester, Subject, TokenDigest};
 
 use crate::audit::{AuditLevel, Event, Outcome};
 use crate::auth::error::CredentialError;
@@ -79,8 +79,8 @@ impl Service {
             return Ok(caller);
         }
         let reason = error.to_string();
-        let revoked = if let CredentialError::Revoked(subject) = &error { subject.as_str() } else { "" };
-        let event = Event { caller: &caller, request_id, action: "authenticate", resource: &revoked };
+        let subject = error.former_subject().map_or("", Subject::as_str);
+        let event = Event { caller: &caller, request_id, action: "authenticate", resource: &subject };
         self.audit.record(AuditLevel::Admin, &event, Outcome::Denied(&reason));
         Err(if is_certain {
             ServiceError::Unauthenticated(reason)
@@ -98,7 +98,7 @@ impl Service {
         let Identity::Bearer(digest) = &identity else { return false };
         let is_generated = password.len() == STATIC_TOKEN_BYTES && password.starts_with(b"holdfast_");
         let is_of_policy = is_generated
-            || self.policy().token(&TokenDigest(*digest.bytes())).is_some()
+            || self.policy().token_record(&TokenDigest(*digest.bytes())).is_some()
             || Jwt::parse(password).is_ok();
         self.auth.is_admin_token(&identity) || (is_of_policy && self.config.access_mode.is_secure())
     }
@@ -132,7 +132,10 @@ impl Service {
         match (credentials.bearer, identity, credentials.certificate) {
             (None, _, None) => Err(CredentialError::Missing),
             _ if !credentials.is_tls => Err(CredentialError::NotTls),
-            (Some(token), Identity::Bearer(digest), _) => verifier.bearer(token, digest, &self.auth.jwts),
+            (Some(token), Identity::Bearer(digest), _) => {
+                self.auth.tokens_in_use.note(&policy, TokenDigest(*digest.bytes()), verifier.now_ms);
+                verifier.bearer(token, digest, &self.auth.jwts)
+            }
             (None, _, Some(certificate)) => verifier.certificate(certificate),
             (Some(_), Identity::Anonymous, _) => Err(CredentialError::UnknownToken),
         }

@@ -16,8 +16,13 @@ pub(super) enum CredentialError {
          one with `holdfast access token create`"
     )]
     UnknownToken,
-    #[error("the token has expired; create a new one with `holdfast access token create`")]
-    StaticTokenExpired(Subject),
+    #[error("the token {1} has expired; create a new one with `holdfast access token create`")]
+    StaticTokenExpired(Subject, String),
+    #[error(
+        "the token {1} is suspended, because the cluster was restored from a backup; an administrator can resume it with \
+         `holdfast access token resume {1}`"
+    )]
+    StaticTokenSuspended(Subject, String),
     #[error("the admin token was removed from this node's --admin-token-file; use a current one")]
     AdminTokenRemoved,
     #[error("the credential has expired; reconnect with a current one")]
@@ -77,7 +82,8 @@ impl CredentialError {
     pub(super) const fn depends_on_policy(&self) -> bool {
         match self {
             Self::UnknownToken
-            | Self::StaticTokenExpired(_)
+            | Self::StaticTokenExpired(..)
+            | Self::StaticTokenSuspended(..)
             | Self::Revoked(_)
             | Self::Unbound(_)
             | Self::UnknownIssuer
@@ -114,7 +120,8 @@ impl CredentialError {
 
     /// Returns the subject of a credential that is genuine, but no longer valid.
     pub(super) const fn former_subject(&self) -> Option<&Subject> {
-        if let Self::StaticTokenExpired(subject)
+        if let Self::StaticTokenExpired(subject, _)
+        | Self::StaticTokenSuspended(subject, _)
         | Self::JwtExpired(_, subject)
         | Self::CertificateExpired(subject)
         | Self::Revoked(subject)
@@ -130,8 +137,8 @@ impl CredentialError {
     pub(super) const fn reason(&self) -> &'static str {
         match self {
             Self::Missing => "missing",
-            Self::Revoked(_) | Self::Unbound(_) => "revoked",
-            Self::StaticTokenExpired(_)
+            Self::Revoked(_) | Self::Unbound(_) | Self::StaticTokenSuspended(..) => "revoked",
+            Self::StaticTokenExpired(..)
             | Self::ExpiredInUse
             | Self::JwtExpired(..)
             | Self::CertificateExpired(_) => "expired",

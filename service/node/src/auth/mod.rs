@@ -15,6 +15,7 @@ mod retire_right;
 mod rounds;
 mod session_password;
 mod sign_in;
+mod tokens_in_use;
 mod verify;
 
 use std::collections::BTreeMap;
@@ -44,6 +45,7 @@ use self::rounds::Rounds;
 pub use self::session_password::SessionPassword;
 pub use self::sign_in::SignInAttempt;
 use self::sign_in::SignIns;
+use self::tokens_in_use::TokensInUse;
 use self::verify::JwtCache;
 
 /// What a request presents.
@@ -138,6 +140,7 @@ pub(crate) struct AuthCounters {
 pub(crate) struct Authenticator {
     admin_tokens: Option<Secret<AdminTokens>>,
     jwts: JwtCache,
+    tokens_in_use: TokensInUse,
     sign_ins: SignIns,
     /// Brings this node's policy up to date. The result is whether that succeeded.
     catch_up: Rounds<bool>,
@@ -157,6 +160,7 @@ impl Authenticator {
         Self {
             admin_tokens,
             jwts: JwtCache::default(),
+            tokens_in_use: TokensInUse::default(),
             sign_ins: SignIns::default(),
             catch_up: Rounds::default(),
             sources: Mutex::default(),

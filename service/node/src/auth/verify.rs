@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, Weak};
 
 use holdfast_core::access::{
-    self, GROUPS_MAX, KeySource, Kind, Outage, Policy, Principal, SigningKey, Spec, Subject,
+    self, GROUPS_MAX, KeySource, Kind, Outage, Policy, Principal, Record, SigningKey, Spec, Subject,
 };
 use holdfast_runtime::tls::ClientCertificate;
 use jiff::Timestamp;
@@ -99,9 +99,14 @@ impl Verifier<'_> {
         cache: &JwtCache,
     ) -> Result<Verified, CredentialError> {
         let stored_digest = access::TokenDigest(*digest.bytes());
-        if let Some(record) = self.policy.token(&stored_digest) {
+        if let Some(Record { name, spec, .. }) = self.policy.token_record(&stored_digest)
+            && let Some(record) = spec.token()
+        {
             if record.expires_ms.is_some_and(|end| end <= self.now_ms) {
-                return Err(CredentialError::StaticTokenExpired(record.subject.clone()));
+                return Err(CredentialError::StaticTokenExpired(record.subject.clone(), name.clone()));
+            }
+            if matches!(spec, Spec::SuspendedToken(_)) {
+                return Err(CredentialError::StaticTokenSuspended(record.subject.clone(), name.clone()));
             }
             let principal = Principal {
                 issued_ms: record.created_ms,

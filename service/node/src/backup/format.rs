@@ -19,6 +19,7 @@ use base64::engine::general_purpose::STANDARD;
 use holdfast_api::succession::SuccessorView;
 use holdfast_core::NodeId;
 use holdfast_raft::{Export, Origin, Position, supported_level};
+use holdfast_runtime::tls::AccessMode;
 use holdfast_storage::data_dir::{IDENTITY_RECORD, LAYOUT_OLDEST};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -142,9 +143,12 @@ pub struct Manifest {
     /// Whether the cluster is retired.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub retired: bool,
-    /// Whether the node that made it ran with `--access enforced`.
+    /// The access mode of the node that made it. Absent before 0.5.0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) access: Option<String>,
+    /// Whether that mode is `enforced`. Only 0.4.0 wrote it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub enforced: bool,
+    pub(crate) enforced: bool,
     /// The ids of the clusters that its cluster has replaced.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub predecessors: Vec<String>,
@@ -205,6 +209,7 @@ impl Manifest {
             // If the row cannot be read, the backup fails when it gets there.
             encrypted_at_rest: export.read(|view| view.encryption_key()) != Ok(None),
             retired: export.read(|view| view.operating_state()).is_ok_and(|state| state.is_retired),
+            access: None,
             enforced: false,
             successor: succession.successor.as_ref().map(successor_view),
             predecessors: succession.predecessors.into_iter().map(|old| old.cluster_id).collect(),
@@ -225,6 +230,13 @@ impl Manifest {
         let hash = hash.as_ref().map(|hash| STANDARD.decode(hash)).transpose().ok()?;
         let milestones = self.milestones.as_ref().map(|row| STANDARD.decode(row)).transpose().ok()?;
         Some(Position { applied: STANDARD.decode(applied).ok()?, hash, milestones })
+    }
+
+    /// Returns the access mode of its data, if it has a record of that. A mode that this build does not know is no weaker one.
+    pub(crate) fn access_mode(&self) -> Option<AccessMode> {
+        let named =
+            self.access.as_deref().map(|name| AccessMode::named(name).unwrap_or(AccessMode::Enforced));
+        named.or(self.enforced.then_some(AccessMode::Enforced))
     }
 
     pub(crate) fn origin(&self) -> Origin {

@@ -33,6 +33,7 @@ fn manifest() -> Manifest {
         rows_about: 2,
         encrypted_at_rest: false,
         retired: false,
+        access: None,
         enforced: false,
         predecessors: Vec::new(),
         successor: None,

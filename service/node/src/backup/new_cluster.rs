@@ -11,12 +11,16 @@ use holdfast_core::domain::{Command, KeyFingerprint, Lineage, OperatingCommand, 
 use holdfast_core::{NamespaceName, NodeId, Revision};
 use holdfast_raft::{self as raft, OldLeases};
 use holdfast_runtime::seeded_bugs::{self, SeededBug};
-use holdfast_storage::data_dir::{NewDirectory, NodeIdentity, Occupant, RestoreTarget, Restored};
+use holdfast_runtime::tls::AccessMode;
+use holdfast_storage::data_dir::{
+    NewDirectory, NodeIdentity, Occupant, RestoreTarget, Restored, recorded_access_mode,
+};
 use holdfast_storage::encryption::Keys;
 use holdfast_storage::state_db::StateDb;
 use holdfast_storage::sticky_error::StorageError;
 use jiff::Timestamp;
 
+use crate::access_mode;
 use crate::backup::etcd::EtcdSummary;
 use crate::backup::replaced::{ReplacedData, predecessors_with_rivals};
 use crate::backup::{BackupItem, BackupSummary, Manifest, Quiet, QuietPeriod, RestoreError};
@@ -47,8 +51,6 @@ pub struct RestoreRequest<'a> {
     pub old_keys: Keys,
     pub kind: RestoreKind,
     pub quiet: QuietPeriod,
-    /// Whether the static tokens of the copy are deleted, although its kind would keep them.
-    pub drops_tokens: bool,
 }
 
 /// Whether a restore encrypts the data directory.
@@ -101,6 +103,8 @@ pub struct Restoration {
     pub earlier: bool,
     /// The restored access policy. `None` if the backup has none, or the restore is an earlier one.
     pub policy: Option<Arc<Policy>>,
+    /// The mode that the data has inherited.
+    pub access_mode: AccessMode,
     /// The quiet period. `None` if the restore is an earlier one.
     pub quiet: Option<Quiet>,
     /// Whether it has replaced data that it could not read.
@@ -108,14 +112,8 @@ pub struct Restoration {
 }
 
 impl Restoration {
-    /// Returns whether the old cluster is known to have controlled the access to its data.
-    pub fn was_secured(&self) -> bool {
-        self.backup.as_ref().is_some_and(|backup| backup.manifest.enforced)
-            || self.policy.as_ref().is_some_and(|policy| policy.records(Kind::Binding).next().is_some())
-    }
-
     /// Describes a directory that an earlier restore has made.
-    pub(super) fn earlier(node: NodeIdentity, restored: &Restored) -> Self {
+    pub(super) fn earlier(request: &RestoreRequest<'_>, node: NodeIdentity, restored: &Restored) -> Self {
         Self {
             backup: None,
             etcd: None,
@@ -125,6 +123,7 @@ impl Restoration {
             kept: None,
             earlier: true,
             policy: None,
+            access_mode: request.access_mode_of_directory().unwrap_or_default(),
             quiet: None,
             replaced_unreadable: false,
         }
@@ -142,6 +141,8 @@ pub(super) struct NewCluster<'a> {
     /// The cluster of the data that the directory replaces.
     replaced_cluster: Option<String>,
     pub(super) replaced: ReplacedData,
+    /// The strongest mode of the data that it is made from or replaces.
+    access_mode: AccessMode,
 }
 
 impl<'a> NewCluster<'a> {
@@ -167,6 +168,7 @@ impl<'a> NewCluster<'a> {
             cluster_id,
             replaced_cluster,
             replaced: ReplacedData::default(),
+            access_mode: request.access_mode_of_directory().unwrap_or_default(),
         })
     }
 
@@ -190,7 +192,7 @@ impl<'a> NewCluster<'a> {
 
     /// Completes a directory that has all rows of a store. A backup has its `manifest`.
     pub(super) fn finish_copy(
-        self,
+        mut self,
         manifest: Option<&Manifest>,
         checksum: [u8; 32],
     ) -> Result<Restoration, RestoreError> {
@@ -199,7 +201,13 @@ impl<'a> NewCluster<'a> {
         let mut lineage = self.lineage(last, manifest.and_then(|manifest| manifest.made_at.parse().ok()))?;
         let succession = raft::stored_succession(&self.state).map_err(RestoreError::Rows)?;
         lineage.earlier.splice(..0, predecessors_with_rivals(&succession));
-        let kind = if self.request.drops_tokens { RestoreKind::Backup } else { self.request.kind };
+        // Before the restore drops the managed bindings.
+        let policy = raft::stored_policy(&self.state).map_err(RestoreError::Rows)?;
+        let unrecorded = access_mode::of_unrecorded(policy.records(Kind::Binding).next().is_some());
+        let recorded =
+            manifest.map_or_else(|| self.request.access_mode_of_directory(), Manifest::access_mode);
+        self.access_mode = self.access_mode.max(recorded.unwrap_or(unrecorded));
+        let kind = if manifest.is_some() { RestoreKind::Backup } else { self.request.kind };
         raft::begin_lineage(&self.state, kind, &lineage).map_err(RestoreError::Rows)?;
         self.finish(&lineage, leases, checksum)
     }
@@ -211,7 +219,7 @@ impl<'a> NewCluster<'a> {
         leases: OldLeases,
         checksum: [u8; 32],
     ) -> Result<Restoration, RestoreError> {
-        let Self { request, state, directory, identity, cluster_id, replaced, .. } = self;
+        let Self { request, state, directory, identity, cluster_id, replaced, access_mode, .. } = self;
         let apply =
             |command| raft::apply_to_restored(&state, identity.node_id, command).map_err(RestoreError::Rows);
         if let Some(fingerprint) = request.encryption.key() {
@@ -228,6 +236,7 @@ impl<'a> NewCluster<'a> {
         drop(state);
 
         let revision = lineage.revision.as_u64();
+        directory.record_access_mode(access_mode)?;
         let kept = directory.complete(&identity, &Restored { backup: checksum, revision })?;
         Ok(Restoration {
             backup: None,
@@ -238,6 +247,7 @@ impl<'a> NewCluster<'a> {
             kept,
             earlier: false,
             policy,
+            access_mode,
             quiet: Some(quiet),
             replaced_unreadable: replaced.is_unreadable,
         })
@@ -253,6 +263,11 @@ impl RestoreRequest<'_> {
             return Err(RestoreError::EncryptionUnspecified);
         }
         Ok(())
+    }
+
+    /// Returns the mode that the directory has recorded. A damaged record may have been of any mode.
+    fn access_mode_of_directory(&self) -> Option<AccessMode> {
+        recorded_access_mode(self.data_dir).unwrap_or(Some(AccessMode::Enforced))
     }
 
     /// Opens the readable states of the data that is being replaced.

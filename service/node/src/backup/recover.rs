@@ -94,7 +94,7 @@ pub fn earlier_rebuild(
     restored: &Restored,
 ) -> Option<Restoration> {
     let is_repetition = request.is_met_by(request.with_kind(checksum(cluster_id)), node, restored);
-    is_repetition.then(|| Restoration::earlier(node.clone(), restored))
+    is_repetition.then(|| Restoration::earlier(request, node.clone(), restored))
 }
 
 fn checksum(cluster_id: &str) -> [u8; 32] {

@@ -52,7 +52,7 @@ pub fn restore(
         Err(RestoreError::Taken(Occupant::Restored(node, restored)))
             if request.is_met_by(checksum, &node, &restored) =>
         {
-            return Ok(Restoration { backup, ..Restoration::earlier(node, &restored) });
+            return Ok(Restoration { backup, ..Restoration::earlier(request, node, &restored) });
         }
         new => new?,
     };
@@ -118,9 +118,6 @@ impl RestoreRequest<'_> {
         }
         if (self.kind, self.quiet) != (RestoreKind::Backup, QuietPeriod::Unspecified) {
             checksum = extend(checksum, format!("{:?} {:?}", self.kind, self.quiet));
-        }
-        if self.drops_tokens {
-            checksum = extend(checksum, "without tokens");
         }
         checksum
     }

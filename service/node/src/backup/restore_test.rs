@@ -52,6 +52,7 @@ fn back_up(tables: &MemoryTables, file: &Path) {
         rows_about: 0,
         encrypted_at_rest: false,
         retired: false,
+        access: None,
         enforced: false,
         predecessors: Vec::new(),
         successor: None,
@@ -96,7 +97,6 @@ impl RestorePaths {
             etcd_namespace: holdfast_core::NamespaceName::default_namespace(),
             encryption: RestoreEncryption::Unspecified,
             old_keys: Default::default(),
-            drops_tokens: false,
             kind: RestoreKind::Backup,
             quiet: QuietPeriod::Unspecified,
         }

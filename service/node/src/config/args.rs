@@ -73,15 +73,10 @@ pub struct ServeArgs {
     #[arg(long, env = "HOLDFAST_PEER_KEY_OPTIONAL", value_name = "BOOL")]
     pub peer_key_optional: Option<bool>,
     /// File with admin tokens, one per line, each of 16 to 256 visible characters. When set,
-    /// cluster changes, backups and forced releases require one of the tokens. Reloaded when it
-    /// changes
+    /// cluster changes, backups, forced releases and deleting history require one of the tokens.
+    /// Reloaded when it changes
     #[arg(long, env = "HOLDFAST_ADMIN_TOKEN_FILE", value_name = "PATH")]
     pub admin_token_file: Option<PathBuf>,
-    /// Whether an admin token is also required to delete config history: to erase it, to change the
-    /// retention of a namespace or of releases, to delete either, and for etcd's Compact. With --access
-    /// enforced, the policy decides instead [default: false]
-    #[arg(long, env = "HOLDFAST_PROTECT_HISTORY", value_name = "BOOL")]
-    pub protect_history: Option<bool>,
     /// File with the keys that encrypt the stored data, the same on all nodes and outside the data
     /// directory. Same format as --peer-key-file, but use different keys. Once all members have
     /// the same first key, the cluster encrypts its data with it, permanently: without the key,
@@ -92,7 +87,8 @@ pub struct ServeArgs {
     #[arg(long, env = "HOLDFAST_CONSOLE", value_name = "BOOL")]
     pub console: Option<bool>,
     /// YAML configuration file. Its keys are the flag names, and unknown keys are rejected.
-    /// Flags and environment variables take precedence
+    /// The path of a *-file key may be relative to it. Flags and environment variables take
+    /// precedence
     #[arg(long, env = "HOLDFAST_CONFIG", value_name = "FILE")]
     pub config: Option<PathBuf>,
     /// Log level: error, warn, info, debug or trace, or a filter such as info,holdfast=debug.

@@ -5,6 +5,7 @@
 
 use std::any::TypeId;
 use std::collections::BTreeMap;
+use std::ffi::OsString;
 use std::fmt;
 use std::fs::File;
 use std::path::Path;
@@ -29,16 +30,23 @@ pub(super) fn read(path: Option<&Path>) -> Result<ServeArgs, ConfigError> {
         |error: String| ConfigError::File { path: path.map(Path::to_owned).unwrap_or_default(), error };
     let read = |path| text::read(File::open(path)?, FILE_BYTES_MAX);
     let yaml = path.map(read).transpose().map_err(|error| failed(error.to_string()))?;
-    parse(&yaml.unwrap_or_default()).map_err(failed)
+    let folder = path.and_then(Path::parent).unwrap_or(Path::new(""));
+    parse(&yaml.unwrap_or_default(), folder).map_err(failed)
 }
 
-fn parse(yaml: &str) -> Result<ServeArgs, String> {
+fn parse(yaml: &str, folder: &Path) -> Result<ServeArgs, String> {
     let command =
         ServeArgs::augment_args(Command::new("")).no_binary_name(true).mut_args(|arg| arg.env(None));
     let mut values = BTreeMap::new();
     let settings = SettingsVisitor { command: &command, prefix: String::new(), values: &mut values };
     settings.deserialize(serde_yaml::Deserializer::from_str(yaml)).map_err(|error| explain(&error, yaml))?;
-    let flags = values.into_iter().filter_map(|(flag, value)| Some(format!("--{flag}={}", value?)));
+    let flags = values.into_iter().filter_map(|(flag, value)| {
+        // A folder with this file and the secrets that it names can then be copied to any place.
+        let base = if flag.ends_with("-file") { folder } else { Path::new("") };
+        let mut argument = OsString::from(format!("--{flag}="));
+        argument.push(base.join(value?));
+        Some(argument)
+    });
     command.try_get_matches_from(flags).and_then(|matches| ServeArgs::from_arg_matches(&matches)).map_err(
         |error| {
             // The first paragraph has the cause and the choices; the rest is about the command line.
@@ -197,7 +205,11 @@ impl<'de> Visitor<'de> for ListVisitor {
 
 #[cfg(test)]
 mod tests {
-    use super::{parse, read};
+    use super::{ServeArgs, read};
+
+    fn parse(yaml: &str) -> Result<ServeArgs, String> {
+        super::parse(yaml, "".as_ref())
+    }
 
     fn settings(yaml: &str) -> String {
         format!("{:?}", parse(yaml).unwrap_or_else(|error| panic!("{yaml}: {error}")))

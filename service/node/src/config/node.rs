@@ -34,6 +34,16 @@ pub enum ConfigError {
         /// The cause.
         why: String,
     },
+    /// Other hosts can reach a node that has neither TLS files nor an access mode.
+    #[error(
+        "--{field} {addr} is not on loopback, and this node has no security settings; create them with `holdfast init`, \
+         or give --access open to let any client read and change everything"
+    )]
+    Exposed {
+        /// The flag's name.
+        field: &'static str,
+        addr: SocketAddr,
+    },
 }
 
 impl ConfigError {
@@ -59,7 +69,7 @@ pub struct NodeConfig {
     pub gossip_addr: SocketAddr,
     /// The listen address for health checks and metrics.
     pub ops_addr: SocketAddr,
-    /// The `Host` headers that the API and the ops port accept.
+    /// The `Host` headers that the API accepts, and the ops port if that is on loopback.
     pub hosts: Hosts,
     /// The advertised address of the REST API.
     pub api_advertised: String,
@@ -79,14 +89,14 @@ pub struct NodeConfig {
     pub peer_key_optional: bool,
     /// The file with the admin tokens.
     pub admin_token_file: Option<PathBuf>,
-    /// Whether anonymous requests need an admin token to delete config history.
-    pub protect_history: bool,
     /// The file with the keys that encrypt the stored data.
     pub encryption_key_file: Option<PathBuf>,
     /// Whether the API port serves the web console.
     pub console: bool,
     /// The level of protection.
     pub access_mode: AccessMode,
+    /// Whether it is open only because no setting says otherwise.
+    pub is_open_by_default: bool,
     /// The TLS files. They are set exactly in the secure modes, which also have peer keys and admin tokens.
     pub tls: Option<TlsFiles>,
     /// The settings of ServiceAccount tokens and the audit log.
@@ -156,16 +166,13 @@ impl NodeConfig {
         check_name(&name)?;
         let peer_key_file = args.peer_key_file.or(file.peer_key_file);
         let admin_token_file = args.admin_token_file.or(file.admin_token_file);
+        let is_mode_chosen = args.tls.mode.or(file.tls.mode).is_some();
         let (access_mode, tls) =
             args.tls.resolve(file.tls, peer_key_file.as_deref(), admin_token_file.as_deref())?;
         let peer_key_optional = args.peer_key_optional.or(file.peer_key_optional).unwrap_or(false);
         if peer_key_optional && (peer_key_file.is_none() || access_mode.is_enforced()) {
             let why = "it requires --peer-key-file, and --access open or permissive";
             return Err(ConfigError::invalid("peer-key-optional", true, why));
-        }
-        let protect_history = args.protect_history.or(file.protect_history).unwrap_or(false);
-        if protect_history && admin_token_file.is_none() {
-            return Err(ConfigError::invalid("protect-history", true, "it requires --admin-token-file"));
         }
         let etcd = args.etcd.resolve(file.etcd, host.as_deref(), access_mode)?;
         let data_dir = args.data_dir.or(file.data_dir).unwrap_or_else(|| PathBuf::from("holdfast-data"));
@@ -174,12 +181,13 @@ impl NodeConfig {
             check_key_file_outside(key_file, &data_dir)?;
         }
         let standby = args.standby.resolve(file.standby)?;
-        Ok(Self {
+        let is_open_by_default = !is_mode_chosen && !access_mode.is_secure();
+        let config = Self {
             api_advertised: advertised("api-addr", api_addr)?,
             peer_advertised: advertised("peer-addr", peer_addr)?,
             gossip_advertised: advertised("gossip-addr", gossip_addr)?,
             ops_advertised: advertised("ops-addr", ops_addr)?,
-            hosts: Hosts::Any,
+            hosts: if is_open_by_default { Hosts::Loopback } else { Hosts::Any },
             name,
             data_dir,
             cluster_id: args.cluster_id.or(file.cluster_id),
@@ -192,10 +200,10 @@ impl NodeConfig {
             peer_key_file,
             peer_key_optional,
             admin_token_file,
-            protect_history,
             encryption_key_file,
             console: args.console.or(file.console).unwrap_or(true),
             access_mode,
+            is_open_by_default,
             tls,
             access: args.access.resolve(file.access, access_mode)?,
             zookeeper: args.zookeeper.resolve(file.zookeeper, etcd.as_ref())?,
@@ -210,7 +218,27 @@ impl NodeConfig {
             disk_reserve_bytes: disk_reserve(args.disk_reserve_bytes.or(file.disk_reserve_bytes))?,
             log_level: log_level(args.log_level.or(file.log_level))?,
             log_format: args.log_format.or(file.log_format).unwrap_or(LogFormat::Text),
-        })
+        };
+        match config.exposed_port() {
+            Some((field, addr)) if is_open_by_default => Err(ConfigError::Exposed { field, addr }),
+            Some(_) | None => Ok(config),
+        }
+    }
+
+    /// Returns the flag and the address of a port through which other hosts can reach the data of an open node.
+    pub(crate) fn exposed_port(&self) -> Option<(&'static str, SocketAddr)> {
+        let etcd = self.etcd.as_ref().map(|etcd| ("etcd-listen", etcd.addr));
+        let zookeeper = self.zookeeper.as_ref().map(|zookeeper| ("zookeeper-listen", zookeeper.addr));
+        let mut ports = [("api-addr", self.api_addr), ("peer-addr", self.peer_addr)]
+            .into_iter()
+            .chain(etcd)
+            .chain(zookeeper);
+        ports.find(|(_, addr)| !self.access_mode.is_secure() && !is_loopback(*addr))
+    }
+
+    /// Returns the `Host` headers that the ops port accepts. Probes and scrapers on other hosts use any name.
+    pub const fn ops_hosts(&self) -> Hosts {
+        if is_loopback(self.ops_addr) { self.hosts } else { Hosts::Any }
     }
 
     /// Returns this node's membership entry.
@@ -223,6 +251,10 @@ impl NodeConfig {
             suffrage: Suffrage::Voter,
         }
     }
+}
+
+const fn is_loopback(addr: SocketAddr) -> bool {
+    addr.ip().to_canonical().is_loopback()
 }
 
 /// Checks that a copy of the data directory would not have the encryption keys.
@@ -373,7 +405,7 @@ pub enum Hosts {
 mod tests {
     use clap::Parser;
 
-    use super::{ConfigError, Duration, NodeConfig, ServeArgs, Settings};
+    use super::{ConfigError, Duration, Hosts, NodeConfig, ServeArgs, Settings};
 
     #[derive(Parser)]
     struct Flags {
@@ -403,8 +435,27 @@ mod tests {
             "{error}"
         );
         let config =
-            resolve(&["--name", "n1", "--api-addr", "0.0.0.0:7700", "--advertise-host", "db-0.db"]).unwrap();
+            resolve(&["--access", "open", "--api-addr", "0.0.0.0:7700", "--advertise-host", "db-0.db"])
+                .unwrap();
         assert_eq!(config.api_advertised, "db-0.db:7700");
+    }
+
+    #[test]
+    fn a_node_is_open_only_on_loopback_or_by_choice() {
+        let local =
+            resolve(&["--api-addr", "[::1]:1", "--ops-addr", "192.0.2.1:1", "--etcd-listen", "127.0.0.2:1"])
+                .unwrap();
+        assert!(local.is_open_by_default);
+        assert_eq!((local.hosts, local.ops_hosts()), (Hosts::Loopback, Hosts::Any));
+        for flag in ["--api-addr", "--peer-addr", "--etcd-listen", "--zookeeper-listen"] {
+            for address in ["0.0.0.0:1", "192.0.2.1:1"] {
+                let flags = [flag, address, "--advertise-host", "localhost", "--admin-token-file", "t"];
+                let error = resolve(&flags).unwrap_err().to_string();
+                assert!(error.starts_with(&format!("{flag} {address} is not on loopback")), "{error}");
+                assert!(error.contains("`holdfast init`") && error.contains("--access open"), "{error}");
+                assert_eq!(resolve(&[&flags[..], &["--access", "open"]].concat()).unwrap().hosts, Hosts::Any);
+            }
+        }
     }
 
     #[test]
@@ -484,18 +535,23 @@ mod tests {
             ]),
             "--access permissive: this mode requires --tls-cert-file, --tls-ca-file, --admin-token-file"
         );
-        assert!(error(&["--client-ca-file", "c"]).ends_with("or remove --client-ca-file"));
+        assert!(
+            error(&["--access", "open", "--client-ca-file", "c"]).ends_with("or remove --client-ca-file")
+        );
+        assert!(
+            error(&["--tls-name", "db"]).starts_with("--access enforced: this mode requires --tls-cert-file")
+        );
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("holdfast.yaml");
-        let text = "access: permissive\ntls-cert-file: c\ntls-key-file: k\ntls-ca-file: a\ntls-name: db\n\
+        let text = "tls-cert-file: /c\ntls-key-file: k\ntls-ca-file: a\ntls-name: db\n\
             client-ca-file: u\npeer-key-file: p\nadmin-token-file: t\n";
         std::fs::write(&path, text).unwrap();
         let file = path.to_str().unwrap();
-        let config = resolve(&["--config", file, "--access", "enforced"]).unwrap();
+        let config = resolve(&["--config", file]).unwrap();
         let tls = config.tls.unwrap();
         assert!(config.access_mode.is_enforced() && tls.name == "db");
         let paths = [tls.certificate, tls.key, tls.ca, tls.client_ca.unwrap()];
-        assert_eq!(paths, ["c", "k", "a", "u"].map(std::path::PathBuf::from));
+        assert_eq!(paths, ["/c", "k", "a", "u"].map(|name| dir.path().join(name)));
         assert!(
             error(&["--config", file, "--access", "open"]).starts_with("--access open: this mode has no TLS")
         );
@@ -512,9 +568,9 @@ mod tests {
         let flags = ["--config", file, "--api-addr", "127.0.0.1:10", "--admin-token-file", "b.token"];
         let config = resolve(&flags).unwrap();
         assert_eq!((config.name.as_str(), config.api_addr.port()), ("from-file", 10));
-        assert_eq!(config.peer_key_file.as_deref(), Some(std::path::Path::new("a.key")));
+        assert_eq!(config.peer_key_file, Some(dir.path().join("a.key")));
         assert_eq!(config.admin_token_file.as_deref(), Some(std::path::Path::new("b.token")));
-        assert_eq!(config.gossip_key_file.as_deref(), Some(std::path::Path::new("g.key")));
+        assert_eq!(config.gossip_key_file, Some(dir.path().join("g.key")));
         assert_eq!(config.gossip_seeds, ["db:7702", "[::1]:7702"]);
         std::fs::write(&path, "nmae: x\n").unwrap();
         let error = resolve(&["--config", file]).unwrap_err().to_string();

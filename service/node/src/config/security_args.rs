@@ -12,7 +12,8 @@ use crate::config::AuditLevel;
 pub struct TlsArgs {
     /// Access mode. `permissive` and `enforced` require --tls-cert-file, --tls-key-file,
     /// --tls-ca-file, --tls-name, --peer-key-file and --admin-token-file. To move a running cluster
-    /// between `open` and `enforced`, restart all nodes as `permissive` first [default: open]
+    /// between `open` and `enforced`, restart all nodes as `permissive` first [default: enforced with
+    /// TLS files; open if the API, peer, etcd and ZooKeeper ports are all on loopback]
     #[arg(long = "access", env = "HOLDFAST_ACCESS", value_name = "MODE")]
     pub mode: Option<AccessMode>,
     /// PEM file with the node's certificate, followed by any intermediate CAs. It serves the API and

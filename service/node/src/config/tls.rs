@@ -7,14 +7,13 @@ use holdfast_runtime::tls::{AccessMode, TlsFiles};
 use crate::config::{ConfigError, TlsArgs};
 
 impl TlsArgs {
-    /// Merges the flags with the file, and checks that they fit the mode.
+    /// Merges the flags with the file, and checks that they fit the mode. Without `--access`, any of them means `enforced`.
     pub(super) fn resolve(
         self,
         file: Self,
         peer_key_file: Option<&Path>,
         admin_token_file: Option<&Path>,
     ) -> Result<(AccessMode, Option<TlsFiles>), ConfigError> {
-        let mode = self.mode.or(file.mode).unwrap_or_default();
         let certificate = self.tls_cert_file.or(file.tls_cert_file);
         let key = self.tls_key_file.or(file.tls_key_file);
         let ca = self.tls_ca_file.or(file.tls_ca_file);
@@ -30,13 +29,15 @@ impl TlsArgs {
             let flags = tls_flags.iter().chain(more).filter(|flag| flag.1 == is_set);
             flags.map(|flag| flag.0).collect::<Vec<_>>().join(", ")
         };
+        let given = list(&[("--client-ca-file", client_ca.is_some())], true);
+        let default = if given.is_empty() { AccessMode::Open } else { AccessMode::Enforced };
+        let mode = self.mode.or(file.mode).unwrap_or(default);
         if !mode.is_secure() {
-            let unused = list(&[("--client-ca-file", client_ca.is_some())], true);
-            if unused.is_empty() {
+            if given.is_empty() {
                 return Ok((mode, None));
             }
             let why =
-                format!("this mode has no TLS; set --access to permissive or enforced, or remove {unused}");
+                format!("this mode has no TLS; set --access to permissive or enforced, or remove {given}");
             return Err(ConfigError::invalid("access", mode, why));
         }
         let secrets = [

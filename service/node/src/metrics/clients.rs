@@ -26,6 +26,9 @@ pub(super) fn observe(registry: &mut Registry, service: &Service, connections: u
         "quota_waits" => admission.quota_waits.clone(),
         /// Total time for which writes have waited for the write rate of their account since process start
         "quota_wait_seconds" => admission.quota_wait_seconds.clone(),
+        /// Unix time at which the first of the static tokens expires that clients have presented to this node since process start,
+        /// or 0 if there is none. `holdfast cluster health` names it from 14 days before
+        "token_expiry_timestamp_seconds" => gauge(service.first_token_expiry().unwrap_or(0)),
         /// Number of requests on this node that are waiting for a lock
         "lock_waiting_requests" => gauge(service.waits.count()),
         /// Number of open watch streams

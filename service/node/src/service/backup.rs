@@ -242,7 +242,7 @@ fn pack<P>(
             voters: service.raft.voter_addresses(),
             standbys: Vec::from_iter(service.raft.standby_addresses()),
         });
-        manifest.enforced = service.config.access_mode.is_enforced();
+        manifest.access = Some(service.config.access_mode.as_str().to_owned());
         let revision = manifest.revision;
         if begin.send(manifest.clone()).is_err() {
             return Ok(());

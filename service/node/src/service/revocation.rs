@@ -52,6 +52,14 @@ impl Service {
         // JWTs and certificates have no revision, so the best available clock must decide for them.
         let now_ms = record_time_now_ms().saturating_add_signed(self.raft.median_clock_offset_ms());
         let policy = self.policy();
+        // The API has whole seconds, which would put a resumed token before a revocation of the same second.
+        if let Spec::Token(token) = spec
+            && let Some(Record { spec: Spec::SuspendedToken(suspended), .. }) =
+                policy.token_record(&token.digest)
+        {
+            token.created_ms = suspended.created_ms;
+            return;
+        }
         match spec {
             Spec::Token(token) if token.created_ms % 1_000 != 0 => {
                 let revoked = revoked_until_ms(&policy, token.subject.as_str(), now_ms);
@@ -59,7 +67,7 @@ impl Service {
             }
             Spec::Revocation(revocation) if !is_chosen(*revocation) => {
                 let tokens = policy.records(Kind::Token).filter_map(|stored| {
-                    let Spec::Token(token) = &stored.record.spec else { return None };
+                    let token = stored.record.spec.token()?;
                     (token.subject.as_str() == name).then_some(token.created_ms)
                 });
                 // Repeating a revocation corrects its date, but only if no clock is in doubt: an earlier date makes credentials valid.
@@ -70,6 +78,7 @@ impl Service {
                 revocation.issued_until_ms += u64::from(is_chosen(*revocation));
             }
             Spec::Token(_)
+            | Spec::SuspendedToken(_)
             | Spec::Revocation(_)
             | Spec::Role(_)
             | Spec::Binding(_)

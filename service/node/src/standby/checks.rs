@@ -41,10 +41,6 @@ impl<'a> Checks<'a> {
 
         let taken = MemberListeners::bind(&service.config).err();
         checks.add("ports", taken.map(|error| format!("{error} (--{})", error.field)));
-
-        let is_exposed = service.config.access_mode == AccessMode::Open && config.is_secure();
-        let why = "the primary requires TLS, and this standby runs with --access open";
-        checks.add_overridable(SwitchCheck::Access, is_exposed.then(|| why.to_owned()));
         checks
     }
 

@@ -53,6 +53,7 @@ impl Follower {
         }
         let response = client.follow_log(self.service.api_node_id(), None).await;
         let response = response.map_err(|error| Problem::of_request(&error))?.value;
+        self.check_access_mode(client).await?;
 
         let began = Instant::now();
         let installed = self.install(response).await;

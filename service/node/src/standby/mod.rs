@@ -51,7 +51,7 @@ pub(crate) struct Following {
     pub(crate) appending: Mutex<Appending>,
     /// Held during an administrator's request.
     pub(crate) switching: Mutex<()>,
-    /// Cancelled once the node must start again, as a new standby.
+    /// Cancelled once the node must start again: see [`crate::NodeEnd::StartsOver`].
     pub(crate) starts_over: CancellationToken,
 }
 

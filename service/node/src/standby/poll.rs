@@ -9,6 +9,7 @@ use holdfast_api::client::Client;
 use holdfast_api::header;
 use holdfast_raft::{EntryId, Followed, LogBatch, Origin};
 use holdfast_runtime::seeded_bugs::{SeededBug, active};
+use holdfast_runtime::tls::AccessMode;
 use holdfast_storage::data_dir::StandbyMarker;
 use jiff::Timestamp;
 use tokio::time::{Instant, sleep, sleep_until};
@@ -45,11 +46,6 @@ pub(super) struct Follower {
 /// Follows the primary, until this node is a member.
 pub(crate) async fn follow(service: Arc<Service>) {
     let Some(config) = service.config.standby.clone() else { return };
-    if config.is_secure() && !service.config.access_mode.is_secure() {
-        tracing::warn!(
-            "the primary requires TLS, but this standby runs with --access open: any client that reaches it can read all data"
-        );
-    }
     let marker = service.data.standby_marker().unwrap_or_else(|error| {
         tracing::warn!(%error, "cannot read the time up to which this standby is complete");
         StandbyMarker::default()
@@ -185,6 +181,7 @@ impl Follower {
         if active(SeededBug::StandbyTimeFromResponse) {
             sent = (Instant::now(), Timestamp::now());
         }
+        self.check_access_mode(client).await?;
         self.check_batch(client, &batch).await?;
         let confirmed = batch.confirmed;
         let service = Arc::clone(&self.service);
@@ -234,6 +231,27 @@ impl Follower {
             body.extend_from_slice(&chunk);
         }
         Ok(body.freeze())
+    }
+
+    /// Stops an open standby before it stores the data of an enforced primary, which that can become at any time.
+    pub(super) async fn check_access_mode(&self, client: &Client) -> Result<(), Problem> {
+        let has_tls = client.endpoints().any(|url| url.starts_with("https://"));
+        if self.service.config.access_mode.is_secure() || !has_tls {
+            return Ok(());
+        }
+        let primary = client.succession().await.map_err(|error| Problem::of_request(&error))?.value;
+        if primary.access != AccessMode::Enforced.as_str() {
+            return Ok(());
+        }
+        let data = Arc::clone(&self.service.data);
+        let recorded =
+            tokio::task::spawn_blocking(move || data.record_access_mode(AccessMode::Enforced)).await;
+        if !matches!(recorded, Ok(Ok(()))) {
+            return Err(Problem::disk_full());
+        }
+        // The next start refuses, as does every later one.
+        self.service.following.starts_over.cancel();
+        Err(Problem::new("unreachable", "it runs with --access enforced, and this standby is open"))
     }
 
     /// Checks that a batch is from the cluster that this standby follows, or from a successor whose log continues its own.

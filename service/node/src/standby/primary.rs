@@ -33,11 +33,6 @@ pub(crate) fn url_like(endpoints: &[String], api: &str) -> String {
 }
 
 impl StandbyConfig {
-    /// Returns whether the primary is reached with TLS.
-    pub(crate) fn is_secure(&self) -> bool {
-        self.endpoints.iter().any(|url| url.starts_with("https://"))
-    }
-
     /// Returns the URL for an API address in the primary's state.
     pub(super) fn url_of(&self, api: &str) -> String {
         url_like(&self.endpoints, api)

@@ -85,7 +85,11 @@ impl RecordJson for api::Token {
     const STORED_KIND: Kind = Kind::Token;
 
     fn into_record(self, name: String) -> Result<Record, ApiError> {
-        let Self { name: _, subject, sha256, issued_at, expires_at } = self;
+        let Self { name: _, subject, sha256, issued_at, expires_at, suspended } = self;
+        if suspended == Some(true) {
+            let why = "only a restore suspends a token; leave the field out to resume this one, or delete it";
+            return Err(invalid_field("/suspended", why));
+        }
         let subject = subject.unwrap_or_else(|| format!("token:{name}"));
         let subject = Subject::new(subject).map_err(invalid_at("/subject"))?;
         // The value is not repeated in the error: it may be the token itself.
@@ -99,13 +103,14 @@ impl RecordJson for api::Token {
     }
 
     fn from_record(Record { name, spec, .. }: &Record) -> Option<Self> {
-        let Spec::Token(Token { subject, digest, created_ms, expires_ms }) = spec else { return None };
+        let Token { subject, digest, created_ms, expires_ms } = spec.token()?;
         Some(Self {
             name: name.clone(),
             subject: Some(subject.to_string()),
             sha256: hex(&digest.0),
             issued_at: Some(created_ms / 1_000),
             expires_at: expires_ms.map(|ms| ms / 1_000),
+            suspended: matches!(spec, Spec::SuspendedToken(_)).then_some(true),
         })
     }
 }

@@ -13,8 +13,8 @@ use std::fmt;
 
 pub use issue::{CertificateSpec, Usage, create_ca, issue};
 pub use pem::{CertificateInfo, certificates, inspect, private_key, trust_roots};
-pub(crate) use verify::{Authorities, has_name, server_name, signing_pair};
-pub use verify::{provider, verify_node};
+pub(crate) use verify::{Authorities, has_name, signing_pair};
+pub use verify::{provider, server_name, verify_node};
 
 /// A certificate, optionally followed by its intermediate CAs, and its private key.
 #[derive(Clone, PartialEq, Eq)]

@@ -41,7 +41,10 @@ pub(crate) fn signing_pair(certificate: &str, key: &str) -> Result<CertifiedKey,
 }
 
 /// Parses a DNS name or an IP address.
-pub(crate) fn server_name(name: &str) -> Result<ServerName<'static>, PkiError> {
+///
+/// # Errors
+/// [`PkiError::Name`].
+pub fn server_name(name: &str) -> Result<ServerName<'static>, PkiError> {
     ServerName::try_from(name.to_owned()).map_err(|_| PkiError::Name(name.to_owned()))
 }
 

@@ -62,6 +62,11 @@ impl AccessMode {
         }
     }
 
+    /// Returns the mode with this value of `--access`.
+    pub fn named(name: &str) -> Option<Self> {
+        clap::ValueEnum::from_str(name, false).ok()
+    }
+
     /// Returns whether the node has TLS and identities.
     pub const fn is_secure(self) -> bool {
         !matches!(self, Self::Open)

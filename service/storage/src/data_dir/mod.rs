@@ -4,6 +4,7 @@
 //! was never used, so the next start clears it and begins again. Without that file, a directory with an identity must
 //! be complete: a missing part is an error, and is never replaced by an empty database.
 
+mod access_mode;
 mod aside;
 mod repair;
 mod restoring;
@@ -16,6 +17,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+pub use access_mode::recorded_access_mode;
 pub use aside::{delete_kept, kept_data, set_aside};
 use bytes::Bytes;
 use holdfast_core::NodeId;

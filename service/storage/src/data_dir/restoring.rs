@@ -12,15 +12,16 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use holdfast_core::NodeId;
+use holdfast_runtime::tls::AccessMode;
 use rustix::fs::{CWD, RenameFlags};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::aside;
 use super::{
     DataDir, FIRST_START, IDENTITY, NodeIdentity, OpenError, RESTORED, STATE, check_empty, clear, complete,
     create_layout, io_error, lock, names_in, new_node_id, read, read_identity, remove, sync_parent, write,
 };
+use super::{access_mode, aside};
 use crate::durable;
 use crate::record::RecordKind;
 use crate::reserve::RESERVE;
@@ -154,6 +155,11 @@ impl NewDirectory {
     /// The directory of its state, which is empty and closed.
     pub fn state_dir(&self) -> PathBuf {
         self.root.join(STATE).join(&self.state)
+    }
+
+    /// Records the access mode that its data inherits.
+    pub fn record_access_mode(&self, mode: AccessMode) -> Result<(), OpenError> {
+        access_mode::record(&self.root, mode)
     }
 
     /// Durably installs the directory with `identity`. Returns the new path of the data that it replaced.

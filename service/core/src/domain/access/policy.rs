@@ -132,29 +132,37 @@ impl<T: Tables> Entry<'_, '_, T> {
         }
     }
 
-    /// Deletes a batch of the access that may have been withdrawn since a backup was taken, and that its source can supply
-    /// again: static tokens, managed bindings and issuer keys. Returns whether more may be left.
+    /// Withdraws a batch of the access that may have been withdrawn since a backup was taken. It suspends static tokens, and deletes
+    /// what its source can supply again: managed bindings and issuer keys. Returns whether more may be left.
     pub(crate) fn drop_restored_access(&mut self, kind: RestoreKind) -> bool {
         if kind == RestoreKind::Takeover {
             return false;
         }
         let managed =
             self.policy.records(Kind::Binding).filter(|stored| !stored.record.managed_by.is_empty());
-        let tokens = self.policy.records(Kind::Token).filter(|_| kind == RestoreKind::Backup);
-        let records = tokens.chain(managed).take(PAGE_ROWS_MAX);
-        let records: Vec<_> =
-            records.map(|stored| (stored.record.kind(), stored.record.name.clone())).collect();
+        let is_suspect = |stored: &&StoredRecord| {
+            kind == RestoreKind::Backup && matches!(stored.record.spec, Spec::Token(_))
+        };
+        let records = self.policy.records(Kind::Token).filter(is_suspect).chain(managed).take(PAGE_ROWS_MAX);
+        let records = Vec::from_iter(records.map(|stored| stored.record.clone()));
         let sources: Vec<_> = self.policy.key_sources().cloned().collect();
         if records.is_empty() && sources.is_empty() {
             return false;
         }
-        for (kind, name) in &records {
-            self.delete_record(*kind, name);
+        let more = records.len() == PAGE_ROWS_MAX;
+        let revision = self.meta.revision;
+        for record in records {
+            if let Spec::Token(token) = record.spec {
+                let record = Record { spec: Spec::SuspendedToken(token), ..record };
+                self.put_policy_row(PolicyRow::Record(StoredRecord { record, revision }));
+            } else {
+                self.delete_record(record.kind(), &record.name);
+            }
         }
         for source in &sources {
             self.delete_keys(source);
         }
-        self.put_policy_row(PolicyRow::Revision(self.meta.revision));
-        records.len() == PAGE_ROWS_MAX
+        self.put_policy_row(PolicyRow::Revision(revision));
+        more
     }
 }

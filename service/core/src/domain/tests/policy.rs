@@ -107,7 +107,7 @@ fn the_keys_of_an_issuer_last_as_long_as_its_url() {
 }
 
 #[test]
-fn a_restore_drops_tokens_managed_bindings_and_issuer_keys() {
+fn a_restore_suspends_tokens_and_drops_managed_bindings_and_issuer_keys() {
     let mut store = CheckedStore::with_users(&["kept"]);
     store.run(put_record("ci", token(1)));
     store.run(put_record("sa:team/a", Spec::Revocation(Revocation { issued_until_ms: 100 })));
@@ -120,8 +120,10 @@ fn a_restore_drops_tokens_managed_bindings_and_issuer_keys() {
     assert_eq!(restore(&mut store), 2);
     let policy = store.machine.policy();
     let names = Kind::ALL.into_iter().flat_map(|kind| policy.records(kind)).map(|stored| &stored.record.name);
-    assert_eq!(names.collect::<Vec<_>>(), ["kept", "sa:team/a"]);
+    assert_eq!(names.collect::<Vec<_>>(), ["kept", "ci", "sa:team/a"]);
     assert_eq!((policy.keys(&KeySource::Kubernetes), policy.token(&TokenDigest([1; 32]))), (None, None));
     assert_eq!(policy.revision(), store.machine.meta().revision);
     assert_eq!(store.view().policy().as_ref(), Ok(policy.as_ref()));
+    store.run(put_record("ci", token(1)));
+    assert!(store.machine.policy().token(&TokenDigest([1; 32])).is_some());
 }

@@ -4,7 +4,6 @@
 //! like any other.
 
 mod ports;
-mod secure;
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -25,9 +24,9 @@ use holdfast_runtime::exit::{ExitReason, Fatal};
 
 use self::ports::NodePorts;
 use crate::cli::banner::{self, BannerNode, DataLocation};
+use crate::cli::secure_files::SecureFiles;
 use crate::server::{self, Listeners};
 use crate::telemetry;
-pub(super) use secure::SecureFiles;
 
 /// The largest cluster, which bounds the directories to check.
 const NODES_MAX: u16 = 5;
@@ -99,8 +98,14 @@ fn node_count(text: &str) -> Result<u16, &'static str> {
 pub(super) async fn run(args: DevArgs) -> Result<(), Fatal> {
     let mut stop = StopSignal::catch()?;
     let data_dir = DevDataDir::choose(args.data_dir.as_deref())?;
-    let files = args.secure.then(|| SecureFiles::under(data_dir.path()));
-    let files = files.as_ref();
+    let files = SecureFiles::at(data_dir.path().join("secure"));
+    if !args.secure && files.ca().exists() {
+        let dir = data_dir.path().display();
+        let reason =
+            format!("{dir} contains a secured cluster: start it with --secure, or use another directory");
+        return Err(Fatal::new(ExitReason::Usage, reason));
+    }
+    let files = args.secure.then_some(&files);
     telemetry::start(&args.log_level, LogFormat::Text);
     check_node_count(data_dir.path(), args.nodes)?;
     let (configs, listeners) =
@@ -207,7 +212,6 @@ fn node_config(
         peer_key_file: files.map(SecureFiles::peer_key),
         admin_token_file: files.map(SecureFiles::admin_token),
         peer_key_optional: None,
-        protect_history: None,
         encryption_key_file: None,
         console: None,
         config: None,
@@ -252,7 +256,7 @@ async fn start_all(
     listeners: Vec<Listeners>,
     files: Option<&SecureFiles>,
 ) -> Result<Vec<Node>, Fatal> {
-    files.map(SecureFiles::prepare).transpose()?;
+    files.map(|files| files.prepare(&[])).transpose()?;
     let mut nodes = Vec::with_capacity(configs.len());
     for (config, listeners) in configs.iter().zip(listeners) {
         match server::start(listeners, config.clone()).await {

@@ -9,5 +9,6 @@ mod patterns;
 mod quotas;
 pub(crate) mod routes;
 mod secrets;
+mod secured_data;
 mod session_ids;
 mod tls;

@@ -7,9 +7,22 @@ use holdfast_api::access::Binding;
 use holdfast_tests::harness::{AccessMode, Binary, Cluster, Node, NodeOptions, Polled, Scratch, Shell, poll};
 
 #[tokio::test]
-async fn a_restore_drops_static_tokens_and_managed_bindings_and_lists_the_others() -> Result<()> {
+async fn a_restore_suspends_static_tokens_drops_managed_bindings_and_lists_the_others() -> Result<()> {
+    check_access_after(&["restore"]).await
+}
+
+#[tokio::test]
+async fn a_recovery_from_a_backup_does_the_same() -> Result<()> {
+    check_access_after(&["recover", "--force", "--cluster-id", "lost", "--from-backup"]).await
+}
+
+async fn check_access_after(command: &[&str]) -> Result<()> {
     let cluster = Cluster::start_secure(1, AccessMode::Enforced).await?;
+    let old_shell = cluster.shell()?.with_env("HOLDFAST_TOKEN", cluster.security().admin_token());
+    // The next token is dated after this, most likely in the same second.
+    old_shell.text(&["access", "revoke", "token:nightly"])?;
     let token = cluster.create_token("nightly").await?;
+    let other = cluster.create_token("other").await?;
     let kept = cluster.bind("token:nightly", "backup", None).await?;
     let managed = Binding {
         name: "tenant".to_owned(),
@@ -27,7 +40,8 @@ async fn a_restore_drops_static_tokens_and_managed_bindings_and_lists_the_others
     let backup = backup.to_str().context("a path")?;
     let data_dir = data_dir.to_str().context("a path")?;
     cluster.shell()?.with_env("HOLDFAST_TOKEN", &token).text(&["backup", backup])?;
-    let output = Shell::without_endpoint()?.text(&["restore", backup, "--data-dir", data_dir])?;
+    let output = Shell::without_endpoint()?.text(&[command, &[backup, "--data-dir", data_dir]].concat())?;
+    ensure!(output.contains("tokens    2 suspended"), "{output}");
     ensure!(output.contains("bindings  1 restored") && !output.contains("sa:billing"), "{output}");
     ensure!(output.contains(&format!("{kept}: backup in all namespaces for token:nightly\n")), "{output}");
 
@@ -44,7 +58,21 @@ async fn a_restore_drops_static_tokens_and_managed_bindings_and_lists_the_others
     });
     let bindings = bindings.await.with_context(|| node.describe())?.text().await?;
     ensure!(bindings.contains("token:nightly") && !bindings.contains("sa:billing"), "{bindings}");
-    let response = security.http(Some(&token))?.get(format!("{url}/v1/access/self")).send().await?;
-    ensure!(response.status() == 401, "{response:?}");
-    Ok(())
+
+    let shell = old_shell.with_env("HOLDFAST_ENDPOINT", &url);
+    let as_holder = |token: &str| shell.clone().with_env("HOLDFAST_TOKEN", token);
+    let refusal = as_holder(&token).refusal(6, &["whoami"])?;
+    ensure!(refusal.contains("holdfast access token resume nightly"), "{refusal}");
+    let listed = shell.run(&["access", "token", "resume"])?;
+    ensure!(
+        listed.status.code() == Some(2)
+            && String::from_utf8(listed.stdout)?.matches("(suspended)").count() == 2
+    );
+    shell.refusal(3, &["access", "token", "resume", "other", "mistyped"])?;
+    shell.text(&["access", "token", "resume", "nightly"])?;
+    as_holder(&token).text(&["whoami"])?;
+    as_holder(&other).refusal(6, &["whoami"])?;
+    shell.text(&["access", "token", "resume", "--all"])?;
+    as_holder(&other).text(&["whoami"])?;
+    shell.text(&["access", "token", "resume"]).map(drop)
 }

@@ -4,5 +4,6 @@
 mod commands;
 mod dev;
 mod hosts;
+mod init;
 mod nginx;
 mod readme;

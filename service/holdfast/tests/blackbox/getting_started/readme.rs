@@ -27,7 +27,7 @@ pub(super) fn page(path: &str) -> Result<String> {
 }
 
 /// Returns the only shell block of a page that contains `part`.
-fn block_with(path: &str, part: &str) -> Result<String> {
+pub(super) fn block_with(path: &str, part: &str) -> Result<String> {
     let page = page(path)?;
     let blocks = page.split("```sh\n").skip(1).filter_map(|rest| rest.split("```").next());
     let found: Vec<&str> = blocks.filter(|block| block.contains(part)).collect();
@@ -49,7 +49,7 @@ fn free_hundred() -> Result<String> {
 }
 
 /// Builds a `bash` command for `script`, with `holdfast` in its path and `endpoint` in its environment.
-fn bash(script: &str, endpoint: &str) -> Result<Command> {
+pub(super) fn bash(script: &str, endpoint: &str) -> Result<Command> {
     let binary = Binary::locate()?;
     let folder = binary.path().parent().context("the binary is in a folder")?.to_owned();
     let inherited = std::env::var_os("PATH").unwrap_or_default();

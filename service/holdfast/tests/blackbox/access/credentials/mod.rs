@@ -1,5 +1,6 @@
 //! Tokens and client certificates.
 
+mod expiry;
 mod issuers;
 mod lifetime;
 mod providers;
