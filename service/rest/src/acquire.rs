@@ -30,7 +30,7 @@ pub(super) enum AcquireKind {
 pub(super) async fn acquire(
     app: &App,
     context: &Context,
-    acquisition: Acquisition,
+    mut acquisition: Acquisition,
     kind: AcquireKind,
     new_session: Option<NewSession>,
 ) -> Result<Response, ApiError> {
@@ -47,9 +47,20 @@ pub(super) async fn acquire(
             AcquireKind::Once => Box::pin(app.service.acquire_once(&context.caller, acquisition)).await,
         }
     };
-    let acquired = match new_session {
-        Some(session) => Box::pin(session.create_with(app, context, || send(acquisition.clone()))).await,
-        None => send(acquisition).await.map_err(ApiError::from),
+    let acquired = if let Some(session) = new_session {
+        let send_in = |session| {
+            let mut acquisition = acquisition.clone();
+            if let Some(id) = acquisition.session_mut() {
+                *id = session;
+            }
+            send(acquisition)
+        };
+        Box::pin(session.create_with(app, context, send_in)).await
+    } else {
+        if let Some(id) = acquisition.session_mut() {
+            *id = app.service.session_id(&context.caller, id.clone()).await;
+        }
+        send(acquisition).await.map_err(ApiError::from)
     };
     let Revised { value, revision } = acquired.map_err(|error| naming_hold(app, &locks, error))?;
     Ok(match value {

@@ -8,7 +8,7 @@ use axum::response::Response;
 use holdfast_api::config::{ConfigList, ETag};
 use holdfast_api::query::ReadQuery;
 use holdfast_core::domain::{self, DeleteConfig, PutConfig};
-use holdfast_core::{ConfigKey, NamespaceName, Revision, SessionId};
+use holdfast_core::{ConfigKey, NamespaceName, Revision};
 use holdfast_node::service::{GetConfig, ListConfig, Revised, SMALL_BYTES_MAX};
 use http::{HeaderValue, StatusCode};
 use serde::Deserialize;
@@ -48,7 +48,10 @@ pub(crate) async fn put(
     let (context, body) = Context::with_keys(request);
     let (namespace, key) = parse_path(&context, path)?;
     let PutParameters { session, message } = read::query(&context)?;
-    let session = session.map(SessionId::new).transpose()?;
+    let session = match session {
+        Some(id) => Some(crate::sessions::named(&app, &context, id).await?),
+        None => None,
+    };
     let value = request::value_body(&context, body).await?;
     let content_type = content_type(&context)?;
     let managed_by = context.managed_by()?;

@@ -40,27 +40,27 @@ impl NewSession {
         self,
         app: &App,
         context: &Context,
-        acquire: impl Fn() -> F,
+        acquire: impl Fn(SessionId) -> F,
     ) -> Result<T, ApiError> {
-        let is_known = app.service.knows_session(&self.id);
-        let create = Box::pin(app.service.create_session(&context.caller, self.id, self.spec));
-        if is_known {
+        let id = app.service.new_session_id(&context.caller, &self.id);
+        let create = Box::pin(app.service.create_session(&context.caller, &self.id, self.spec));
+        if app.service.knows_session(&id) {
             // The settings are compared before a claim is added.
-            create.await?;
-            return Ok(Box::pin(acquire()).await?);
+            let (session, _) = create.await?.value;
+            return Ok(Box::pin(acquire(session.id)).await?);
         }
         // `biased` polls the creation first, so that it is proposed ahead of the claim.
-        let (created, mut acquired) = tokio::join!(biased; create, Box::pin(acquire()));
+        let (created, mut acquired) = tokio::join!(biased; create, Box::pin(acquire(id.clone())));
         if is_rejected_as(&created, &Rejection::SessionExists) {
             // This node was behind. It is not any more when the request is repeated.
             let detail = "the session exists with different settings, and the claim may have been added";
             return Err(error::outcome_unknown(detail, true));
         }
         let is_created = created.is_ok();
-        if is_rejected_as(&acquired, &Rejection::SessionNotFound) {
-            // The claim has overtaken it all the same, for instance in a retry after a change of leader.
-            created?;
-            acquired = Box::pin(acquire()).await;
+        let was_taken = created.as_ref().is_ok_and(|created| created.value.0.id != id);
+        // The claim may have overtaken it all the same, for instance in a retry after a change of leader.
+        if was_taken || is_rejected_as(&acquired, &Rejection::SessionNotFound) {
+            acquired = Box::pin(acquire(created?.value.0.id)).await;
         }
         acquired.map_err(|error| {
             let mut error = ApiError::from(error);

@@ -56,6 +56,11 @@ pub(crate) fn checked_labels(labels: BTreeMap<String, String>) -> Result<BTreeMa
         .collect()
 }
 
+/// Returns the session that a request means by an id.
+pub(crate) async fn named(app: &App, context: &Context, id: String) -> Result<SessionId, ApiError> {
+    Ok(app.service.session_id(&context.caller, SessionId::new(id)?).await)
+}
+
 /// `PUT /v1/sessions/{id}`: creates the session unless it exists.
 pub(crate) async fn put(
     State(app): State<Arc<App>>,
@@ -88,7 +93,7 @@ pub(crate) async fn post(State(app): State<Arc<App>>, request: Request) -> Resul
 async fn create(app: &App, context: &Context, id: SessionId, body: Body) -> Result<Response, ApiError> {
     let (request, _) = request::json::<SessionRequest>(context, body).await?;
     let Revised { value: (session, created), revision } =
-        app.service.create_session(&context.caller, id, spec(request)?).await?;
+        app.service.create_session(&context.caller, &id, spec(request)?).await?;
     let status = if created { StatusCode::CREATED } else { StatusCode::OK };
     respond::rendered(context, session.claims.len(), move || respond::json(status, &view(session), revision))
         .await
@@ -128,7 +133,7 @@ pub(crate) async fn keepalive(
     request: Request,
 ) -> Result<Response, ApiError> {
     let (context, body) = Context::without_query(request)?;
-    let id = SessionId::new(id)?;
+    let id = named(&app, &context, id).await?;
     if request::has_parameters(&context, body).await? {
         return Err(ApiError::new(ErrorCode::TooLarge, "a keepalive request must not have a body"));
     }
@@ -157,13 +162,18 @@ pub(crate) async fn keepalives(State(app): State<Arc<App>>, request: Request) ->
             format!("one request can renew at most {KEEPALIVES_MAX} sessions"),
         ));
     }
-    let ids = sessions.into_iter().map(SessionId::new).collect::<Result<_, _>>()?;
-    let renewed = app.service.keepalive_many(&context.caller, ids).await?;
+    let mut chosen = BTreeMap::new();
+    for id in sessions {
+        let id = SessionId::new(id)?;
+        chosen.insert(app.service.new_session_id(&context.caller, &id), id);
+    }
+    let renewed = app.service.keepalive_many(&context.caller, chosen.keys().cloned().collect()).await?;
     let revision =
         renewed.iter().map(|(_, one)| one.revision).max().unwrap_or_else(|| app.service.revision());
     respond::rendered(&context, renewed.iter().map(|(_, one)| one.claims.len()).sum(), move || {
         let mut view = KeepalivesView::default();
-        view.renewed.extend(renewed.into_iter().map(|(id, one)| (id.into(), keepalive_view(&one))));
+        view.renewed
+            .extend(renewed.into_iter().map(|(id, one)| (chosen[&id].to_string(), keepalive_view(&one))));
         respond::json(StatusCode::OK, &view, revision)
     })
     .await
@@ -176,7 +186,7 @@ pub(crate) async fn get(
     request: Request,
 ) -> Result<Response, ApiError> {
     let (context, _) = Context::split(request);
-    let id = SessionId::new(id)?;
+    let id = named(&app, &context, id).await?;
     let read = app.service.read(&context.caller, read::mode(&context)?, GetSession(id)).await?;
     respond::rendered(&context, read.value.claims.len(), move || {
         respond::json(StatusCode::OK, &view(read.value), read.revision)
@@ -210,7 +220,7 @@ pub(crate) async fn delete(
 ) -> Result<Response, ApiError> {
     let (context, _) = Context::split(request);
     let EndSessionQuery { lost, .. } = read::query(&context)?;
-    let id = SessionId::new(id)?;
+    let id = named(&app, &context, id).await?;
     Ok(respond::no_content(if lost {
         Box::pin(app.service.forfeit_session(&context.caller, id)).await?
     } else {

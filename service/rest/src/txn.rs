@@ -37,7 +37,12 @@ pub(crate) async fn post(
     let namespace = request::namespace(namespace)?;
     let (sent, bytes) =
         request::json_up_to::<TxnRequest>(&context, body, request::TXN_BODY_BYTES_MAX).await?;
-    let txn = validate(namespace, sent, &context)?;
+    let mut txn = validate(namespace, sent, &context)?;
+    for op in txn.success.iter_mut().chain(&mut txn.failure) {
+        if let domain::TxnOp::Put { session: Some(id), .. } = op {
+            *id = app.service.session_id(&context.caller, id.clone()).await;
+        }
+    }
     let options = conditions::options(&context, &txn.namespace, &bytes, message)?;
     let Revised { value, revision } = app.service.txn(&context.caller, txn, options).await?;
     let view = TxnAnswer {

@@ -29,7 +29,6 @@ mod namespaces;
 mod operating;
 mod policy;
 mod prefix;
-mod private_ids;
 mod protections;
 mod read;
 mod report;
@@ -40,6 +39,7 @@ mod schema;
 mod secrets;
 #[cfg(test)]
 mod service_test;
+mod session_ids;
 mod sessions;
 mod standby;
 mod status;

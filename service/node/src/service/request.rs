@@ -13,7 +13,6 @@ use holdfast_core::limits::{ANY_KEY_BYTES_MAX, KEY_BYTES_MAX};
 use holdfast_core::{ConfigKey, NamespaceName, SessionId};
 
 use crate::config::AuditLevel;
-use crate::service::private_ids::check_private_id;
 use crate::watch::{EtcdWatch, Subject};
 
 /// The keys of a transaction or a batch that the audit log names.
@@ -74,9 +73,7 @@ impl AccessRequest<'_> {
     ) -> Result<Result<(), Denial>, Fault> {
         let needs = |needs: &[Need]| Ok(authorize(policy, requester, needs));
         match self {
-            Self::Write(command) => Ok(view
-                .check_command(policy, requester, command)?
-                .and(check_private_id(view, requester, command)?)),
+            Self::Write(command) => view.check_command(policy, requester, command),
             Self::Renew(id) => view.check_renewal(policy, requester, id),
             Self::Session(id) => view.check_session(policy, requester, id),
             Self::Watch(Subject::Session(id)) => view.check_session(policy, requester, id),

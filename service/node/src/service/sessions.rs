@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use futures_util::future::{BoxFuture, join_all};
-use holdfast_core::access::Requester;
+use holdfast_core::access::{Denial, Requester};
 use holdfast_core::domain::{
     ClaimView, Command, LockCommand, Page, Rejection, SessionSpec, SessionState, SessionView, Success,
 };
@@ -80,6 +80,26 @@ impl Service {
 
     /// Creates a session, or renews it if it exists with these settings. Also returns whether this call created it.
     pub async fn create_session(
+        &self,
+        caller: &Caller,
+        chosen: &SessionId,
+        spec: SessionSpec,
+    ) -> Result<Revised<(SessionInfo, bool)>> {
+        let id = self.new_session_id(caller, chosen);
+        let created = self.create_session_as(caller, id.clone(), spec.clone()).await;
+        let is_taken = |rejection: &Rejection| matches!(rejection, Rejection::Denied(denial) if matches!(**denial, Denial::NotOwner { .. }));
+        if !matches!(&created, Err(ServiceError::Rejected(rejection)) if is_taken(rejection)) {
+            return created;
+        }
+        // Another subject has taken the id, which this node did not know yet.
+        Box::pin(self.catch_up(caller)).await?;
+        match self.new_session_id(caller, chosen) {
+            same if same == id => created,
+            other => Box::pin(self.create_session_as(caller, other, spec)).await,
+        }
+    }
+
+    async fn create_session_as(
         &self,
         caller: &Caller,
         id: SessionId,

@@ -17,7 +17,7 @@ use holdfast_api::ErrorCode;
 use holdfast_api::claims::ContestKind;
 use holdfast_api::query::{Consistency, EventsQuery, Initial, WatchQuery};
 use holdfast_api::watch::EventId;
-use holdfast_core::{Revision, SessionId};
+use holdfast_core::Revision;
 use holdfast_node::service::{InitialState, OpenWatch, WatchFrom};
 use holdfast_node::watch::{Prefixes, Subject};
 use holdfast_runtime::seeded_bugs::{self, SeededBug};
@@ -97,7 +97,7 @@ pub(crate) async fn session(
     request: Request,
 ) -> Result<Response, ApiError> {
     let (context, _) = Context::split(request);
-    let id = SessionId::new(id)?;
+    let id = crate::sessions::named(&app, &context, id).await?;
     let query = read::query(&context)?;
     open(&app, &context, Subject::Session(id), &query).await
 }

@@ -103,6 +103,18 @@ impl Acquisition {
         }
     }
 
+    /// Returns its session, unless it makes one of its own.
+    pub fn session_mut(&mut self) -> Option<&mut SessionId> {
+        match self {
+            Self::Claim(acquire) | Self::WithHold(acquire, _) => match &mut acquire.owner {
+                ClaimOwner::Session(id) => Some(id),
+                ClaimOwner::OwnSession { .. } => None,
+            },
+            Self::Set(acquire) => Some(&mut acquire.session),
+            Self::Holding(inner, _) => inner.session_mut(),
+        }
+    }
+
     /// Returns the claim; for a lock set, the one that stands for the whole set.
     pub fn claim(&self) -> ClaimRef {
         match self {
