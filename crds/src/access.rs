@@ -120,9 +120,9 @@ impl AccessCertificate {
 /// One right.
 #[derive(JsonSchema, Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[schemars(extend("x-kubernetes-validations" = [{"rule": "self.verb == 'read' || (self.verb == 'write') == (self.resource == 'keys')", "message": "write applies to keys; acquire and break apply to locks and elections"}]))]
+#[schemars(extend("x-kubernetes-validations" = [{"rule": "self.verb == 'read' || (self.verb in ['write', 'report']) == (self.resource == 'keys')", "message": "write and report apply to keys; acquire and break apply to locks and elections"}]))]
 pub struct AccessRule {
-    /// `read` or `write` for keys; `read`, `acquire` or `break` for locks and
+    /// `read`, `write` or `report` for keys; `read`, `acquire` or `break` for locks and
     /// elections. Each verb includes those before it.
     pub verb: AccessVerb,
     /// `keys`, `locks` or `elections`.
@@ -144,6 +144,8 @@ pub enum AccessVerb {
     Acquire,
     /// Force the release of another subject's claim.
     Break,
+    /// Read keys, and count as a consumer in their rollouts.
+    Report,
 }
 
 /// What a rule applies to.

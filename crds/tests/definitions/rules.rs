@@ -394,7 +394,7 @@ fn of_access() -> Vec<RuleCase> {
             vec![json!({"metadata": {"name": "a"}, "spec": {"clusterRef": "prod", "role": "user"}})],
         ),
         case(
-            "write applies to keys; acquire and break apply to locks and elections",
+            "write and report apply to keys; acquire and break apply to locks and elections",
             "spec.rules[0]",
             None,
             vec![rule("read", "locks"), rule("write", "keys"), rule("break", "elections")],

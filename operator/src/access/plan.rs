@@ -445,6 +445,7 @@ fn rule(rule: &AccessRule) -> Rule {
         AccessVerb::Write => Verb::Write,
         AccessVerb::Acquire => Verb::Acquire,
         AccessVerb::Break => Verb::Break,
+        AccessVerb::Report => Verb::Report,
     };
     let resource = match rule.resource {
         AccessResource::Keys => Resource::Keys,
