@@ -363,11 +363,12 @@ impl Query for InspectSession {
     }
 
     fn run(&self, state: &StateAt<'_>) -> Result<(SessionSummary, Vec<ClaimView>)> {
-        let session = match state.view.session(&self.0)?.ok_or(Rejection::SessionNotFound)? {
+        let mut session = match state.view.session(&self.0)?.ok_or(Rejection::SessionNotFound)? {
             SessionState::Live(session) => state.summary(session)?,
             SessionState::Ended { reason, .. } => return Err(Rejection::SessionExpired { reason }.into()),
         };
         let mut claims = state.view.session_claims(&self.0)?;
+        session.owned = state.view.session_key_count(&self.0)? + claims.len() as u64;
         let idle_ms = state.now.ms_since(state.view.meta()?.time);
         claims.iter_mut().for_each(|claim| claim.since_ms += idle_ms);
         Ok((session, claims))

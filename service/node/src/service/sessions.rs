@@ -44,9 +44,9 @@ pub struct SessionInfo {
 
 impl StateAt<'_> {
     pub(super) fn session_info(&self, session: SessionView) -> Result<SessionInfo> {
-        let SessionView { id, spec, create_revision, owned, .. } = session;
+        let SessionView { id, spec, create_revision, .. } = session;
         let claims = self.view.session_claims(&id)?;
-        let keys = owned.saturating_sub(claims.len() as u64);
+        let keys = self.view.session_key_count(&id)?;
         Ok(SessionInfo { remaining_ms: self.remaining_ms(&id), id, spec, create_revision, claims, keys })
     }
 }

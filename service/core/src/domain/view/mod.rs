@@ -264,6 +264,12 @@ impl<'a, T: Tables> View<'a, T> {
         of_locks.collect()
     }
 
+    /// Returns the number of a session's ephemeral keys. Its other possessions include one more claim for each lock set.
+    pub fn session_key_count(&self, id: &SessionId) -> Result<u64, Fault> {
+        let session = record::read::<Session>(self.0, Table::Session, &key::session(id))?;
+        Ok(session.map_or(0, |session| session.owned - session.claims.count()))
+    }
+
     /// When the next lock delay ends, by the replicated clock; none while none runs.
     pub fn next_lock_delay(&self) -> Result<Option<LogTime>, Fault> {
         if self.meta()?.counters.lock_delays == 0 {
