@@ -35,6 +35,8 @@ pub(crate) async fn run(
         return Err(listed.refused(ExitReason::Conflict, WHAT, &why, advice));
     }
 
+    // A repeated command goes on with the cluster that it has founded.
+    let cluster_id = cluster_id.or_else(|| view.cluster_id.clone().filter(|_| !others.is_empty()));
     let founded = first.client().bootstrap(&BootstrapRequest { node_id: view.node_id, cluster_id }).await;
     let founded = founded.map_err(|error| first.failed(WHAT, &error))?.value;
     let done = if view.members.is_empty() { "bootstrapped" } else { "was already bootstrapped" };
