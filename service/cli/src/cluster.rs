@@ -31,7 +31,7 @@ pub struct ClusterArgs {
 enum Command {
     /// Create a new cluster of the nodes at --endpoint
     ///
-    /// The first node founds it, and the others join as voters. All must be running. If the
+    /// It begins on the first, and the others join as voters. All must be running. If the
     /// command is interrupted, run it again. Add later nodes with `holdfast cluster add`.
     #[command(
         verbatim_doc_comment,

@@ -40,7 +40,7 @@ async fn stored_pages_are_sandboxed_and_cross_origin_writes_are_forbidden() {
 
         let proxied = store.clone().header("Origin", "http://proxy.test");
         for same_origin in [
-            store.header("Origin", "http://holdfast.test"),
+            store.header("Origin", "http://localhost"),
             proxied.clone().header("Sec-Fetch-Site", "same-origin"),
             proxied.header("X-Requested-With", "XMLHttpRequest"),
         ] {

@@ -6,7 +6,7 @@ use super::history::rows;
 use super::restore::lineage;
 use super::{CheckedStore, config_key, default_ns, put, rev};
 use crate::domain::invariants::check;
-use crate::domain::{Command, ConfigItem, FLOOR, HistoryCommand, Rejection, Table, Trim};
+use crate::domain::{Command, ConfigItem, HistoryCommand, LEVEL, Rejection, Table, Trim};
 
 /// Returns a store with the key `k`, which etcd wrote for the third time at revision 40.
 fn imported() -> CheckedStore {
@@ -36,7 +36,7 @@ fn an_imported_key_is_in_the_version_log_until_it_is_trimmed() {
     let layout = |store: &CheckedStore| {
         [Table::VersionLog, Table::ConfigVersion, Table::ConfigChange].map(|table| rows(store, table))
     };
-    assert_eq!((store.machine.meta().level, layout(&store)), (FLOOR, [1, 0, 0]));
+    assert_eq!((store.machine.meta().level, layout(&store)), (LEVEL, [1, 0, 0]));
     assert_eq!(store.view().config_get(&default_ns(), &config_key("k")).unwrap().unwrap().value, "old");
 
     let keys = [(config_key("k"), store.apply(put("k", "new")).revision)].into();

@@ -148,13 +148,16 @@ fn a_forced_takeover_ends_all_sessions_in_one_entry_and_gives_up_the_named_succe
 }
 
 #[test]
-fn a_restore_of_a_copy_of_any_level_reaches_the_floor_and_records_its_predecessor_and_revisions() {
+fn a_restore_of_a_copy_of_any_level_reaches_the_newest_and_records_its_predecessor_and_revisions() {
     for level in 1..=FLOOR.0 {
         let mut store = CheckedStore::founded_at(level);
         store.apply_all([put("app/a", "one"), put("app/a", "two"), try_own("lock", "x")]);
         let old = cluster_id(&store);
         restore_as(&mut store, RestoreKind::Backup);
-        assert_eq!((store.machine.meta().level, predecessors(&store)), (FLOOR, vec![(old, false)]));
+        assert_eq!(
+            (store.machine.meta().level, predecessors(&store)),
+            (crate::domain::LEVEL, vec![(old, false)])
+        );
         store.outcome(rollback("app/", rev(2))).unwrap();
         assert_eq!(
             store.view().config_get(&default_ns(), &config_key("app/a")).unwrap().unwrap().value,

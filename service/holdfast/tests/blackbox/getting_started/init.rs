@@ -96,7 +96,8 @@ fn init_again_keeps_the_ca_the_keys_and_the_settings_and_adds_a_name() -> Result
         "{sourced}"
     );
 
-    let (before, certificate) = (kept()?, read("tls.crt")?);
+    let before = kept()?;
+    let certificate = read("tls.crt")?;
     shell.text(&["init", path, "n1.test"])?;
     ensure!(read("tls.crt")? == certificate);
     shell.text(&["init", path, "n4.test"])?;

@@ -99,7 +99,7 @@ async fn a_recovery_sees_running_voters_without_a_credential_and_ignores_a_minor
     cluster.node_mut(1).kill()?;
     for attempt in ["first", "repeated"] {
         let printed = run(&shell, &recover).await?;
-        ensure!(printed.contains("--access enforced"), "the {attempt} one advises an open start: {printed}");
+        ensure!(printed.contains("--config NODE.yaml"), "the {attempt} one advises an open start: {printed}");
     }
     Ok(())
 }

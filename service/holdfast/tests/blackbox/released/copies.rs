@@ -4,7 +4,7 @@ use anyhow::{Context, Result, ensure};
 use holdfast_tests::harness::{Binary, Cluster, Node, Scratch, Shell};
 use serde_json::Value;
 
-use super::{Fixture, RELEASES, check_floor, recover};
+use super::{Fixture, RELEASES, check_newest_level, recover};
 
 /// Parts of the paths whose responses a restore keeps.
 const RESTORED: [&str; 7] =
@@ -50,7 +50,7 @@ async fn recover_from_first(release: Fixture) -> Result<()> {
 
 /// A new cluster has no sessions, none of their keys, and no rollout in progress. Its revision is far ahead.
 async fn check_copy(release: Fixture, cluster: &Cluster) -> Result<()> {
-    check_floor(cluster).await?;
+    check_newest_level(cluster).await?;
     let mut compared = 0;
     for mut exchange in release.exchanges()? {
         if RESTORED.iter().any(|part| exchange.path.contains(part)) && !exchange.path.contains("-manual/") {

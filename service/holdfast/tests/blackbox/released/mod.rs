@@ -11,7 +11,7 @@ mod stores;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use holdfast_core::domain::FLOOR;
+use holdfast_core::domain::{FLOOR, LEVEL};
 use holdfast_tests::harness::{Cluster, Node, Polled, Shell, poll};
 
 pub(crate) use self::fixture::Fixture;
@@ -51,10 +51,10 @@ async fn wait_floor(cluster: &Cluster) -> Result<()> {
     wait_metric(cluster, LEVEL_METRIC, FLOOR.0.into()).await
 }
 
-/// Checks that a new cluster is at the floor as soon as it serves.
-async fn check_floor(cluster: &Cluster) -> Result<()> {
+/// Checks that a new cluster is at the newest level as soon as it serves.
+async fn check_newest_level(cluster: &Cluster) -> Result<()> {
     let level = cluster.metric(0, LEVEL_METRIC).await?;
-    ensure!(level == f64::from(FLOOR.0), "it serves at level {level}");
+    ensure!(level == f64::from(LEVEL.0), "it serves at level {level}");
     Ok(())
 }
 

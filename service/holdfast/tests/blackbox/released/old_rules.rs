@@ -2,7 +2,7 @@
 
 use anyhow::{Result, ensure};
 
-use super::{Fixture, check_floor, recover, wait_floor};
+use super::{Fixture, check_newest_level, recover, wait_floor};
 
 /// Checks a restart, a second one with a log that has risen to the floor, and a recovery, which replays the log by itself.
 async fn keeps_its_writes_and_tokens(case: Fixture) -> Result<()> {
@@ -14,14 +14,16 @@ async fn keeps_its_writes_and_tokens(case: Fixture) -> Result<()> {
         let cluster = store.resume(&["n0"]).await?;
         wait_floor(&cluster).await?;
         for exchange in &exchanges {
-            exchange.repeat(&cluster.nodes()[0], cluster.http(), &[]).await?;
+            // 0.4.0 counted a lock set as a key of its session.
+            let miscounted: &[_] = if exchange.path == "/v1/sessions" { &["keys"] } else { &[] };
+            exchange.repeat(&cluster.nodes()[0], cluster.http(), miscounted).await?;
         }
     }
 
     let store = case.unpack()?;
     recover(&store.node("n0")?, case)?;
     let cluster = store.resume(&["n0"]).await?;
-    check_floor(&cluster).await?;
+    check_newest_level(&cluster).await?;
     keys.repeat(&cluster.nodes()[0], cluster.http(), &["revision"]).await
 }
 

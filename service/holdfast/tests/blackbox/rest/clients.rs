@@ -41,8 +41,7 @@ async fn json_may_have_a_default_media_type_a_bom_and_whole_floats() {
         assert!(latin_1.rejected(400, "invalid-json")["detail"].to_string().contains("UTF-8"));
         let twice = session().body(r#"{"ttl_ms":1000.0,"ttl_ms":2000}"#);
         node.send(twice).await.rejected(400, "invalid-field");
-        let from_page =
-            session().header("Origin", "http://holdfast.test").header("Content-Type", "text/plain");
+        let from_page = session().header("Origin", "http://localhost").header("Content-Type", "text/plain");
         node.send(from_page.body("{}")).await.rejected(415, "unsupported-media-type");
     }
 }

@@ -53,7 +53,7 @@ impl RawRequest {
         let mut head = format!("{} {} HTTP/1.1\r\n", self.method, self.target);
         let names_host = self.headers.iter().any(|(name, _)| name.eq_ignore_ascii_case("host"));
         if !names_host {
-            head.push_str("Host: holdfast.test\r\n");
+            head.push_str("Host: localhost\r\n");
         }
         head.push_str("Connection: close\r\n");
         for (name, value) in &self.headers {

@@ -23,7 +23,6 @@ async fn session_hides_its_keys() -> Result<()> {
         ("GET", "?consistency=stale", Value::Null),
         ("GET", "/events?initial=state", Value::Null),
         ("POST", "/keepalive", Value::Null),
-        ("PUT", "", spec),
         ("DELETE", "", Value::Null),
     ] {
         let problem = other.call(method, &format!("/sessions/hidden{path}"), body, 403).await?;
@@ -32,6 +31,8 @@ async fn session_hides_its_keys() -> Result<()> {
     assert_eq!(texts(&other.get("/sessions", 200).await?["items"], "id"), ["hidden-other"]);
     let all = admin.get("/sessions?prefix=hidden", 200).await?;
     assert_eq!(texts(&all["items"], "id"), ["hidden", "hidden-other"]);
+    let own = other.call("PUT", "/sessions/hidden", spec, 201).await?;
+    assert!(!own.to_string().contains("classified") && own["keys"] == 0, "{own}");
     owner.get("config/classified", 200).await?;
     Ok(())
 }

@@ -153,8 +153,11 @@ async fn the_status_names_a_bad_certificate_a_bad_token_and_a_missing_role() -> 
         ]
     };
     let other = Security::generate()?;
-    let mut standby = start(&primary.endpoints(), &flags(&other).each_ref().map(String::as_str)).await?;
-    let near = client(&standby)?;
+    let args = super::flags(&primary.endpoints(), &flags(&other).each_ref().map(String::as_str));
+    let options = NodeOptions { args, env: Vec::new() };
+    let mut standby =
+        Cluster::launch_secured(&Binary::locate()?, 1, AccessMode::Enforced, &other, &options).await?;
+    let near = standby.admin()?;
     ensure!(wait_cause(&near, "unreachable").await?.contains("certificate"));
 
     restart(&mut standby, &primary.endpoints(), &flags(primary.security()).each_ref().map(String::as_str))?;
@@ -170,7 +173,9 @@ async fn the_status_names_a_bad_certificate_a_bad_token_and_a_missing_role() -> 
     let admin = primary.shell()?.with_env("HOLDFAST_TOKEN", primary.security().admin_token());
     run(&admin, &["access", "binding", "rm", &binding]).await?;
     put(&primary.admin()?, "key", "secret").await?;
-    check_stopped(&standby, "denied").await.map(drop)
+    wait_cause(&near, "denied").await?;
+    ensure!(get(&near, "key", &stale()).await? == "kept", "its data has changed");
+    Ok(())
 }
 
 /// Responds to every request with this head, and then with this many bytes. Returns its URL.
