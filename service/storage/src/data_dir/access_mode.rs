@@ -7,7 +7,7 @@ use holdfast_runtime::tls::AccessMode;
 use super::{DataDir, OpenError, read, write};
 use crate::record::RecordKind;
 
-const ACCESS: &str = "ACCESS";
+pub(super) const ACCESS: &str = "ACCESS";
 const ACCESS_RECORD: RecordKind = RecordKind { what: "access mode", version: 1 };
 
 /// Returns the mode that a data directory has recorded, if any.

@@ -563,7 +563,9 @@ fn check_empty(root: &Path, names: &[String]) -> Result<(), OpenError> {
     let ours = |name: &str| aside::is_foreign(name) || name == format!("{FIRST_START}.{TEMPORARY}");
     match names.iter().find(|name| !ours(name)) {
         None => Ok(()),
-        Some(name) if [LOG, STATE, SNAPSHOTS, CURRENT_STATE, RESERVE].contains(&&**name) => {
+        Some(name)
+            if [LOG, STATE, SNAPSHOTS, CURRENT_STATE, RESERVE, access_mode::ACCESS].contains(&&**name) =>
+        {
             Err(OpenError::Missing { path: root.join(IDENTITY) })
         }
         Some(name) => Err(OpenError::NotOurs { path: root.join(name) }),
