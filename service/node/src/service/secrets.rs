@@ -9,8 +9,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use holdfast_core::access::{Checked, Need, Policy, Requester, Resource, Verb};
 use holdfast_core::domain::{
-    Command, ConfigEntry, ConfigItem, Fault, HistoryCommand, KeyDiff, KeySpan, Layerings, ReplayKey, Secrets,
-    Tables, View,
+    Command, ConfigEntry, ConfigItem, Fault, HistoryCommand, KeyDiff, KeySpan, Layerings, ReleaseAction,
+    ReleaseCommand, ReplayKey, Secrets, Tables, View,
 };
 use holdfast_core::{ConfigKey, NamespaceName, Revision};
 use parking_lot::Mutex;
@@ -215,6 +215,36 @@ impl Service {
             Ok(result)
         });
         audited.finish(read.await)
+    }
+
+    /// Marks the overrides that only the releases which a command may delete make secret. Its caller needs no right for that, and
+    /// could not remove a mark either.
+    pub(super) async fn keep_overrides_secret(
+        &self,
+        caller: &Caller,
+        command: &ReleaseCommand,
+    ) -> Result<()> {
+        let ReleaseCommand { namespace, prefix, action } = command;
+        if !matches!(action, ReleaseAction::Create(_) | ReleaseAction::Delete(_)) {
+            return Ok(());
+        }
+        self.catch_up(caller).await?;
+        let lost = self.raft.read(|view| {
+            let mut remaining = Layerings::new();
+            if let ReleaseAction::Create(new) = action {
+                // The older ones go one by one.
+                remaining.insert([&new.base[..], std::slice::from_ref(prefix)].concat());
+            } else if let ReleaseAction::Delete(Some(name)) = action {
+                let others = view.releases(namespace, prefix)?.kept.into_iter().filter(|it| it.name != *name);
+                remaining.extend(others.map(|it| it.prefixes));
+            }
+            view.overrides_lost(namespace, prefix, remaining)
+        })?;
+        for prefix in lost {
+            let mark = HistoryCommand::MarkSecret { namespace: namespace.clone(), prefix, is_secret: true };
+            self.propose_own(&Propose::new(Command::History(mark), None)).await?;
+        }
+        Ok(())
     }
 
     /// Marks a prefix as secret, or removes the mark.

@@ -1,7 +1,7 @@
 //! Secret values: those under a marked prefix, and those that override one in a later layer of a release.
 //!
 //! Only the marks are stored. The overrides are derived when they are read, so they include the keys that were written after the
-//! release, and apply knows nothing of them.
+//! release, and apply knows nothing of them. An override gets a mark of its own before its releases go.
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
@@ -100,6 +100,31 @@ impl<T: Tables> View<'_, T> {
             }
         }
         Ok(all)
+    }
+
+    /// Returns the overrides with present or past values that would stop being secret if the releases of a prefix had only these
+    /// layers.
+    pub fn overrides_lost(
+        &self,
+        namespace: &NamespaceName,
+        prefix: &str,
+        remaining: Layerings,
+    ) -> Result<Vec<String>, Fault> {
+        let before = self.layerings(namespace)?;
+        let of_others = before.iter().filter(|layers| layers.last().is_none_or(|last| last != prefix));
+        let after = Layerings::from_iter(of_others.cloned().chain(remaining));
+        let kept = self.secrets(namespace, || Ok(Box::new(after)))?;
+        let mut lost = Vec::new();
+        for secret in
+            self.secrets(namespace, || Ok(Box::new(before)))?.0.into_iter().filter(|it| !kept.cover(it))
+        {
+            let range = KeyRange::prefix(key::config_prefix(namespace, secret.as_bytes()));
+            let has_rows = |table| record::rows(self.tables(), table, &range, 1).map(|rows| !rows.is_empty());
+            if has_rows(Table::ConfigHead)? || has_rows(Table::ConfigVersion)? {
+                lost.push(secret);
+            }
+        }
+        Ok(lost)
     }
 
     /// Returns the beginnings of the secret names in one of some layers.

@@ -31,3 +31,29 @@ async fn a_key_is_secret_if_it_replaces_a_secret_one_at_above_or_below_its_name(
     }
     Ok(())
 }
+
+#[tokio::test]
+async fn an_override_stays_secret_when_its_releases_go() -> Result<()> {
+    let cluster = Cluster::start(1).await?;
+    let shell = Shell::at(&cluster.endpoints())?;
+    let endings = ["release rm b/ *", "release rm b/ v1", "release create b/ --no-base --keep 1"];
+    for (number, ending) in endings.into_iter().enumerate() {
+        let namespace = format!("case-{number}");
+        shell.text(&["namespace", "create", &namespace])?;
+        let line = |line: &str| format!("config {line} -n {namespace}");
+        let config = |words: &str| shell.text(&Vec::from_iter(line(words).split(' ')));
+        for key in ["a/present", "a/deleted/key", "a/unused", "b/present", "b/deleted/key", "b/public"] {
+            config(&format!("put {key} value"))?;
+        }
+        for mark in ["a/present", "a/deleted/", "a/unused"] {
+            config(&format!("secret add {mark}"))?;
+        }
+        config("rm b/deleted/key")?;
+        config("release create a/ b/")?;
+        config(ending)?;
+        let listed = shell.json(&Vec::from_iter(line("secret list").split(' ')))?;
+        let expected = ["a/deleted/", "a/present", "a/unused", "b/deleted/", "b/present"];
+        assert_eq!(listed["prefixes"], json!(expected), "{ending}");
+    }
+    Ok(())
+}
