@@ -142,7 +142,9 @@ impl Service {
             .read(caller, ReadMode::Linearizable, GetReleaseStatus(namespace.clone(), prefix.clone()))
             .await;
         caller.permit.end_scan();
-        if !status?.value.0.lacks_voter() {
+        let status = status?.value.0;
+        let has_voter = status.consumers.iter().any(|it| !it.follows_keys && !it.lacks_vote);
+        if has_voter || (status.complete && !status.lacks_voter()) {
             return Ok(());
         }
         if let Some(replay) = replay {
@@ -151,6 +153,12 @@ impl Service {
             if self.raft.read(|view| view.has_replay(&replay))? {
                 return Ok(());
             }
+        }
+        if !status.complete {
+            return Err(ServiceError::no_leader(
+                "the leader is new, and no consumer with the right `report` has reached it yet; nothing was changed; repeat \
+                 this in 20 s, or force the rollout",
+            ));
         }
         Err(ServiceError::NeedsChoice(format!(
             "no consumer that follows the releases of {prefix:?} has the right `report`, so none would test this one; grant \

@@ -345,6 +345,17 @@ async fn a_reader_without_the_verb_report_follows_releases_without_a_vote() -> R
 }
 
 #[tokio::test]
+async fn a_new_leader_starts_no_rollout_before_it_knows_whether_any_consumer_has_a_vote() -> Result<()> {
+    let mut cluster = Cluster::start_secure(1, AccessMode::Enforced).await?;
+    let admin = cluster.shell()?.with_env("HOLDFAST_TOKEN", cluster.security().admin_token());
+    release_first(&admin)?;
+    release(&admin, "untested")?;
+    cluster.restart_in(0, AccessMode::Enforced).await?;
+    ensure!(admin.refusal(5, &config("release rollout app/ --timeout 2s"))?.contains("the leader is new"));
+    admin.text(&config("release rollout app/ --force")).map(drop)
+}
+
+#[tokio::test]
 async fn a_restore_withdraws_the_rollout_of_its_backup() -> Result<()> {
     let (source, shell) = node().await?;
     release_first(&shell)?;
