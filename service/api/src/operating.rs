@@ -91,8 +91,8 @@ pub struct StandbyView {
     /// started with data of an unknown age.
     pub lag_ms: u64,
     /// Why it does not follow: `unreachable`, `denied`, `no-quorum`, `other-cluster`, `diverged`,
-    /// `level-unsupported`, `encryption-key-missing`, `invalid-response`, `disk-full`, `state-differs`, `replaced`, `port-in-use` or
-    /// `loading`.
+    /// `level-unsupported`, `encryption-key-missing`, `invalid-response`, `disk-full`, `state-differs`, `replaced`, `port-in-use`,
+    /// `access-mode` or `loading`.
     /// Absent while it follows. Later versions may add causes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cause: Option<String>,

@@ -9,7 +9,7 @@ use std::time::Duration;
 use holdfast_runtime::scheduling::next_tick;
 use jiff::{SignedDuration, Timestamp};
 
-use crate::config::NodeConfig;
+use crate::config::{AccessMode, NodeConfig};
 use crate::service::Service;
 
 const CHECK_PERIOD: Duration = Duration::from_secs(1);
@@ -63,6 +63,9 @@ impl Service {
             settings.push(format!(
                 "runs with --access open at --{flag} {addr}, so any client that reaches it can read every key and end every lock"
             ));
+        }
+        if config.access_mode == AccessMode::Permissive {
+            settings.push("runs with --access permissive, which protects no data".to_owned());
         }
         settings.extend(self.describe_expiring_tokens());
         let erase = self

@@ -233,15 +233,23 @@ impl Follower {
         Ok(body.freeze())
     }
 
-    /// Stops an open standby before it stores the data of an enforced primary, which that can become at any time.
+    /// Keeps a standby in a weaker mode from storing the data of an enforced primary, which that can become at any time.
     pub(super) async fn check_access_mode(&self, client: &Client) -> Result<(), Problem> {
         let has_tls = client.endpoints().any(|url| url.starts_with("https://"));
-        if self.service.config.access_mode.is_secure() || !has_tls {
+        let mode = self.service.config.access_mode;
+        if mode.is_enforced() || !has_tls {
             return Ok(());
         }
         let primary = client.succession().await.map_err(|error| Problem::of_request(&error))?.value;
         if primary.access != AccessMode::Enforced.as_str() {
             return Ok(());
+        }
+        let detail = format!(
+            "it runs with --access enforced, and this standby with {mode}; restart this standby as enforced"
+        );
+        // A permissive standby has only what its primary gave to anyone, and may be in the middle of a migration.
+        if mode.is_secure() {
+            return Err(Problem::new("access-mode", detail));
         }
         let data = Arc::clone(&self.service.data);
         let recorded =
@@ -251,7 +259,7 @@ impl Follower {
         }
         // The next start refuses, as does every later one.
         self.service.following.starts_over.cancel();
-        Err(Problem::new("unreachable", "it runs with --access enforced, and this standby is open"))
+        Err(Problem::new("access-mode", detail))
     }
 
     /// Checks that a batch is from the cluster that this standby follows, or from a successor whose log continues its own.

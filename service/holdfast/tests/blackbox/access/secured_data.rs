@@ -223,3 +223,30 @@ async fn an_open_standby_exits_when_its_primary_becomes_enforced() -> Result<()>
     put_secret(&cluster).await?;
     check_refuses(&mut standby, 0).await
 }
+
+#[tokio::test]
+async fn a_permissive_standby_does_not_follow_an_enforced_primary() -> Result<()> {
+    let primary = Cluster::start_secure(1, AccessMode::Enforced).await?;
+    put_secret(&primary).await?;
+    let options = NodeOptions { args: standby_flags(&primary), env: Vec::new() };
+    let standby =
+        Cluster::launch_secured(&Binary::locate()?, 1, AccessMode::Permissive, primary.security(), &options)
+            .await?;
+    let client = standby.admin()?;
+    poll("the standby to name the cause", TIMEOUT, async || match client.cluster_health().await {
+        Ok(health)
+            if health
+                .value
+                .standby
+                .as_ref()
+                .is_some_and(|view| view.cause.as_deref() == Some("access-mode")) =>
+        {
+            Polled::Ready(())
+        }
+        other => Polled::NotYet(format!("{other:?}")),
+    })
+    .await?;
+    let anonymous = holdfast_tests::harness::http_builder().build()?;
+    ensure!(read_secret(&anonymous, &standby.nodes()[0].plain_url()).await.is_none());
+    Ok(())
+}
