@@ -51,7 +51,7 @@ impl Service {
             );
         }
         if let Some(etcd) = &config.etcd
-            && self.raft.read(|view| view.lacks_compaction_mode(&etcd.namespace)) == Ok(true)
+            && self.lacks_compaction_mode(Some(&etcd.namespace)).unwrap_or(false)
         {
             settings.push(format!(
                 "refuses etcd's Compact, because REST may share the history that it would delete; choose with \

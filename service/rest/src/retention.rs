@@ -21,8 +21,16 @@ fn scope(namespace: Option<Path<String>>) -> Result<Option<NamespaceName>, ApiEr
     namespace.map(|Path(name)| request::namespace(name)).transpose()
 }
 
-fn view(Revised { value, revision }: Revised<RetentionRules>) -> Response {
-    respond::json(StatusCode::OK, &retention_of(value), revision)
+fn view(
+    app: &App,
+    namespace: Option<&NamespaceName>,
+    Revised { value, revision }: Revised<RetentionRules>,
+) -> Result<Response, ApiError> {
+    let is_set = value.own.etcd_compact_frees.is_some();
+    let mut view = retention_of(value);
+    view.etcd_compact_refused =
+        !is_set && !view.etcd_compact_frees && app.service.lacks_compaction_mode(namespace)?;
+    Ok(respond::json(StatusCode::OK, &view, revision))
 }
 
 fn retention_of(value: RetentionRules) -> api::Retention {
@@ -50,7 +58,10 @@ pub(crate) async fn get(
     request: Request,
 ) -> Result<Response, ApiError> {
     let (context, _) = Context::split(request);
-    Ok(view(app.service.read(&context.caller, read::mode(&context)?, GetRetention(scope(namespace)?)).await?))
+    let namespace = scope(namespace)?;
+    let rules =
+        app.service.read(&context.caller, read::mode(&context)?, GetRetention(namespace.clone())).await?;
+    view(&app, namespace.as_ref(), rules)
 }
 
 /// `POST …/retention`.
@@ -83,7 +94,8 @@ pub(crate) async fn set(
         preview.due_bytes = Some(due.bytes);
         return Ok(respond::json(StatusCode::OK, &preview, revision));
     }
-    Ok(view(app.service.set_retention(&context.caller, namespace, Some(retention)).await?))
+    let rules = app.service.set_retention(&context.caller, namespace.clone(), Some(retention)).await?;
+    view(&app, namespace.as_ref(), rules)
 }
 
 /// `DELETE …/retention`.
@@ -93,7 +105,9 @@ pub(crate) async fn reset(
     request: Request,
 ) -> Result<Response, ApiError> {
     let (context, _) = Context::without_query(request)?;
-    Ok(view(app.service.set_retention(&context.caller, scope(Some(namespace))?, None).await?))
+    let namespace = scope(Some(namespace))?;
+    let rules = app.service.set_retention(&context.caller, namespace.clone(), None).await?;
+    view(&app, namespace.as_ref(), rules)
 }
 
 #[derive(Deserialize)]

@@ -15,6 +15,9 @@ pub struct Retention {
     pub bytes: u64,
     /// Whether a compaction by an etcd client deletes the versions that it hides.
     pub etcd_compact_frees: bool,
+    /// Whether such a compaction is refused, because `etcd_compact_frees` was never set.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub etcd_compact_refused: bool,
     /// Names of the fields that come from the cluster, or for the cluster, from its bootstrap.
     pub inherited: Vec<String>,
     /// For a dry run: number of earlier versions that would be deleted now.

@@ -133,7 +133,9 @@ pub(super) async fn retention(args: RetentionArgs, target: &ClientTarget) -> Res
     output::result(
         target.output,
         &retention,
-        |Retention { versions, age_ms, bytes, etcd_compact_frees, inherited, .. }| {
+        |Retention {
+             versions, age_ms, bytes, etcd_compact_frees, etcd_compact_refused, inherited, ..
+         }| {
             let unit = (bytes.trailing_zeros() as usize / 10).min(3);
             let rows = [
                 ("versions", "versions", versions.to_string()),
@@ -142,7 +144,12 @@ pub(super) async fn retention(args: RetentionArgs, target: &ClientTarget) -> Res
                 (
                     "etcd-compact",
                     "etcd_compact_frees",
-                    if *etcd_compact_frees { "free" } else { "keep" }.to_owned(),
+                    match (etcd_compact_refused, etcd_compact_frees) {
+                        (true, _) => "refused",
+                        (false, true) => "free",
+                        (false, false) => "keep",
+                    }
+                    .to_owned(),
                 ),
             ];
             let source = |field| {

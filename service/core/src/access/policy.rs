@@ -59,14 +59,22 @@ impl<'a> Grant<'a> {
         if self.namespace.is_none_or(|own| own == namespace) { self.rules } else { &[] }
     }
 
+    /// Returns the verbs that its role has on all keys besides its rules. The rules of the built-in roles are frozen.
+    #[must_use]
+    pub fn implied_verbs(&self) -> &'static [Verb] {
+        match self.role {
+            OWNER => &[Verb::Publish, Verb::Report],
+            USER => &[Verb::Report],
+            _ => &[],
+        }
+    }
+
     fn satisfies(&self, need: &Need) -> bool {
         self.role == ADMIN
             || match need {
                 Need::Rule { namespace, rule: Rule { verb, resource, name } } => {
                     let rules = self.rules_in(namespace);
-                    let is_implied =
-                        matches!((verb, self.role), (Verb::Publish, OWNER) | (Verb::Report, OWNER | USER));
-                    let verb = if is_implied { Verb::Write } else { *verb };
+                    let verb = if self.implied_verbs().contains(verb) { Verb::Write } else { *verb };
                     rules.iter().any(|rule| rule.allows(verb, *resource) && rule.name.covers(name))
                 }
                 Need::AnyLock { namespace, verb } => {

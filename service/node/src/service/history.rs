@@ -76,6 +76,11 @@ impl Service {
         found?
     }
 
+    /// Returns whether etcd's Compact is refused for lack of a setting, as far as this node has applied the log.
+    pub fn lacks_compaction_mode(&self, namespace: Option<&NamespaceName>) -> Result<bool> {
+        Ok(self.raft.read(|view| view.lacks_compaction_mode(namespace))?)
+    }
+
     /// Rejects an erasure that would leave a value in a release.
     async fn check_erasable(&self, caller: &Caller, erase: Erase) -> Result<()> {
         self.catch_up(caller).await?;

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use holdfast_core::access::{
     AccessChange, Actor, Denial, Kind, NamespaceUsage, Need, Policy, Principal, Record, Requester, Subject,
-    authorize,
 };
 use holdfast_core::domain::{Command, Rejection, ReplayKey, Success};
 use holdfast_core::{NamespaceName, Revision};
@@ -96,7 +95,7 @@ impl Service {
         }
         let policy = self.policy();
         let binding = || Some(policy.granted_by(requester.principal()?, &need)?.to_owned());
-        Ok(self.revised(authorize(&policy, &requester, std::slice::from_ref(&need)).map(|()| binding())))
+        Ok(self.revised(self.check_need(&policy, &requester, &need)?.map(|()| binding())))
     }
 }
 

@@ -2,7 +2,7 @@
 //!
 //! Apply is frozen without them. So the node that receives a write checks them, and the leader does so again before it proposes it.
 
-use holdfast_core::access::{Checked, Need, Policy, Requester, authorize};
+use holdfast_core::access::{Checked, NamePattern, Need, Policy, Requester, Resource, Rule, Verb, authorize};
 use holdfast_core::domain::{
     Command, Compare, EtcdCommand, EtcdOp, EtcdTarget, EtcdTxn, Fault, KeyTest, SortTarget, Tables, Txn,
     TxnOp, View,
@@ -58,6 +58,31 @@ impl Service {
             return guarded(&|guard| guard.check(key));
         }
         Ok(Ok(()))
+    }
+
+    /// Decides a single right as the requests that need it are decided.
+    pub(super) fn check_need(&self, policy: &Policy, requester: &Requester, need: &Need) -> Result<Checked> {
+        let granted = authorize(policy, requester, std::slice::from_ref(need));
+        let (Ok(()), Need::Rule { namespace, rule: Rule { verb, resource: Resource::Keys, name } }) =
+            (&granted, need)
+        else {
+            return Ok(granted);
+        };
+        Ok(self.raft.read(|view| {
+            if view.is_tree_open(namespace)?.is_some() {
+                return Ok(authorize(policy, requester, &[Need::Owner(namespace.clone())]));
+            }
+            let secrets = self.secrets(view, namespace)?;
+            let has_secret = match name {
+                NamePattern::Exact(key) => secrets.cover(key),
+                NamePattern::Prefix(prefix) => secrets.touch(prefix),
+            };
+            Ok(if *verb == Verb::Read && has_secret {
+                policy.check_secret(requester, need.clone())
+            } else {
+                Ok(())
+            })
+        })?)
     }
 
     /// Checks a command on the leader. The node that received it may lag, or run a release that lacks these checks.

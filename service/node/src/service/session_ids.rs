@@ -24,6 +24,12 @@ fn substitute(subject: &Subject, chosen: &SessionId) -> SessionId {
     SessionId::new(id).expect("it has only the characters of an id")
 }
 
+/// Returns whether a session's id starts with a text, or the chosen one that it stands for.
+pub(super) fn has_prefix(id: &SessionId, prefix: &str) -> bool {
+    let chosen = id.as_str().strip_prefix(MARKER).and_then(|rest| rest.split_once(':'));
+    id.as_str().starts_with(prefix) || chosen.is_some_and(|(_, chosen)| chosen.starts_with(prefix))
+}
+
 /// What a node's state says about a chosen id.
 enum Lookup {
     Found(SessionId),

@@ -304,7 +304,7 @@ impl Query for ListSessions {
                 return Ok(Page { items, next: last });
             }
             last = Some(session.id.clone());
-            if session.id.as_str().starts_with(&self.0.prefix) {
+            if super::session_ids::has_prefix(&session.id, &self.0.prefix) {
                 items.push(state.session_info(session)?);
             }
         }

@@ -16,7 +16,7 @@ use holdfast_api::access::{
     RecordName, ReportRow, Revocation, Role, SelfView, Token,
 };
 use holdfast_api::path;
-use holdfast_core::access::{Kind, Policy, Principal, Requester, Subject};
+use holdfast_core::access::{Kind, NamePattern, Policy, Principal, Requester, Resource, Rule, Subject, Verb};
 use holdfast_node::service::{AccessAdmin, Report, Revised, SelfInfo, Service};
 use holdfast_runtime::tls::Tls;
 use http::StatusCode;
@@ -83,11 +83,22 @@ fn grants(policy: &Policy, principal: &Principal) -> Vec<GrantView> {
     let mut grants: Vec<_> = policy.grants(principal).collect();
     grants.sort_by_key(|grant| grant.binding);
     grants.dedup_by_key(|grant| grant.binding);
+    let on_all_keys = |verb: &Verb| Rule {
+        verb: *verb,
+        resource: Resource::Keys,
+        name: NamePattern::Prefix(String::new()),
+    };
     let views = grants.into_iter().map(|grant| GrantView {
         binding: grant.binding.to_owned(),
         role: grant.role.to_owned(),
         namespace: rights::scope(grant.namespace),
-        rules: grant.rules.iter().map(rights::rule_view).collect(),
+        rules: grant
+            .rules
+            .iter()
+            .cloned()
+            .chain(grant.implied_verbs().iter().map(on_all_keys))
+            .map(|rule| rights::rule_view(&rule))
+            .collect(),
     });
     views.collect()
 }

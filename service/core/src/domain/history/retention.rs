@@ -94,9 +94,9 @@ impl<T: Tables> View<'_, T> {
         })
     }
 
-    /// Returns whether a namespace has had keys before etcd clients came, and no setting says what their compactions do.
-    pub fn lacks_compaction_mode(&self, namespace: &NamespaceName) -> Result<bool, Fault> {
-        let chosen = self.retention(Some(namespace))?.own.or(self.cluster_history()?.retention);
+    /// Returns whether a namespace, or else the cluster, has had keys before etcd clients came, and no setting says what their compactions do.
+    pub fn lacks_compaction_mode(&self, namespace: Option<&NamespaceName>) -> Result<bool, Fault> {
+        let chosen = self.retention(namespace)?.own.or(self.cluster_history()?.retention);
         Ok(chosen.etcd_compact_frees.is_none() && !self.is_new_to_etcd()?)
     }
 

@@ -59,6 +59,8 @@ impl<'a> Tenant<'a> {
         ensure!(renewed["renewed"]["worker-1"]["claims"].to_string().contains(name), "{renewed}");
         let view = self.expect(200, 2, Method::GET, SESSION, Value::Null).await?;
         ensure!(view["id"] == *stored && view["keys"] == 2, "{view}");
+        let listed = self.expect(200, 2, Method::GET, "sessions?prefix=worker", Value::Null).await?;
+        ensure!(listed["items"][0]["id"] == *stored, "{listed}");
         let mut events =
             self.send(0, Method::GET, &format!("{SESSION}/events"), Value::Null).await?.error_for_status()?;
         let mut text = String::new();

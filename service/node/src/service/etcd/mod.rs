@@ -304,7 +304,7 @@ impl Service {
         let compact = Command::Etcd(EtcdCommand::Compact { namespace: namespace.clone(), revision });
         // The mode may have been chosen or reset on another node just now.
         Box::pin(self.apply_committed(caller)).await?;
-        if self.raft.read(|view| view.lacks_compaction_mode(&namespace))? {
+        if self.lacks_compaction_mode(Some(&namespace))? {
             self.require(caller, AccessRequest::Write(&compact)).await?;
             return Err(ServiceError::NeedsChoice(format!(
                 "Compact would keep the old values, because REST may share their history; choose with `holdfast config \

@@ -57,3 +57,18 @@ async fn an_override_stays_secret_when_its_releases_go() -> Result<()> {
     }
     Ok(())
 }
+
+#[tokio::test]
+async fn can_i_and_whoami_say_what_a_request_would_get() -> Result<()> {
+    let planted = super::Planted::new(1).await?;
+    let viewer = planted.shell(&planted.viewer)?;
+    let owner = planted.shell(&planted.owner)?;
+    for (keys, is_allowed) in
+        [("keys/prod/db/password", false), ("keys/prod/*", false), ("keys/prod/db/host", true)]
+    {
+        assert_eq!(viewer.run(&["can-i", "read", keys])?.status.success(), is_allowed, "{keys}");
+        owner.text(&["can-i", "read", keys])?;
+    }
+    assert!(owner.text(&["whoami"])?.contains("report:keys/*"));
+    Ok(())
+}
