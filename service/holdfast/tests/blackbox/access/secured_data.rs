@@ -110,7 +110,12 @@ async fn prepare(way: Way, cluster: &mut Cluster, scratch: &Scratch) -> Result<(
         Way::Restart | Way::RestartAfterUpgrade | Way::Recovery | Way::RecoveryAfterUpgrade => {
             own_dir.parent().context("a parent")?
         }
-        _ => scratch.path(),
+        Way::Adoption
+        | Way::Restore
+        | Way::RecoveryFromBackup
+        | Way::NewStandby
+        | Way::RestartedStandby
+        | Way::Switch => scratch.path(),
     };
     let node = || Node::new(&binary, folder, "n0", NodeOptions::default());
     let dir = node()?.data_dir().display().to_string();

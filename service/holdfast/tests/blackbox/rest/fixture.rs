@@ -127,7 +127,9 @@ async fn shared() -> Arc<SharedCluster> {
 }
 
 async fn start() -> Arc<SharedCluster> {
-    let options = NodeOptions { args: vec!["--log-level".to_owned(), "debug".to_owned()], env: vec![] };
+    // Without the explicit mode, a request with an odd `Host` would get no further than the check of that.
+    let options =
+        NodeOptions { args: ["--log-level=debug", "--access=open"].map(str::to_owned).into(), env: vec![] };
     let cluster = Cluster::start_with(3, &options).await.unwrap_or_else(|error| panic!("{error:#}"));
     let mut seen = Vec::new();
     for node in cluster.nodes() {
