@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use holdfast_cli::{output, shell_word};
-use holdfast_runtime::exit::Fatal;
+use holdfast_runtime::exit::{ExitReason, Fatal};
 use holdfast_runtime::pki;
 
 use crate::cli::secure_files::{NODE_NAME, SecureFiles};
@@ -33,21 +33,35 @@ fn host(text: &str) -> Result<String, &'static str> {
         .map_or_else(|_| text.to_lowercase(), |ip: IpAddr| ip.to_string());
     pki::server_name(&host)
         .map_err(|_| "expected a DNS name or an IP address, without a scheme or a port")?;
+    if host.parse().is_ok_and(|ip: IpAddr| ip.is_unspecified()) {
+        return Err("no client can dial a wildcard address");
+    }
     Ok(host)
 }
 
-/// Runs the command. It keeps every file that exists, except for a certificate that is due or lacks a host.
+/// Runs the command. Once `node.yaml` exists, it only replaces a certificate that is due or lacks a host.
 pub(super) fn run(InitArgs { dir, hosts }: &InitArgs) -> Result<(), Fatal> {
+    if !dir.exists() && dir.to_str().is_some_and(|dir| dir.contains('.') && host(dir).is_ok()) {
+        let dir = dir.display();
+        return Err(Fatal::new(
+            ExitReason::Usage,
+            format!(
+                "the first argument is the folder, and {dir} looks like a host; for a folder, write ./{dir}"
+            ),
+        ));
+    }
     let absolute = std::path::absolute(dir).map_err(|error| SecureFiles::at(dir.clone()).failed(&error))?;
     let files = SecureFiles::at(absolute);
     let is_new = !files.path("node.yaml").exists();
-    let is_issued = files.prepare(hosts)?;
-    write_settings(&files, hosts).map_err(|error| files.failed(&error))?;
+    let is_issued = if is_new { files.prepare(hosts) } else { files.renew_only(hosts) }?;
+    if is_new {
+        write_settings(&files, hosts).map_err(|error| files.failed(&error))?;
+    }
     let quoted = |name| shell_word(&files.path(name).to_string_lossy());
     let dir = dir.display();
     output::line(&match (is_new, is_issued) {
         (true, _) => format!(
-            "wrote     a CA, a certificate, keys, the admin token, node.yaml and client.env to {dir}\n\
+            "ready     {dir} has a CA, a certificate, keys, the admin token, node.yaml and client.env\n\
              next      copy that folder to each host, and start a node there with that host's name:\n            \
              holdfast serve --config {} --advertise-host {}\n          \
              then form the cluster from here:\n            . {}\n            holdfast cluster bootstrap",
@@ -57,7 +71,7 @@ pub(super) fn run(InitArgs { dir, hosts }: &InitArgs) -> Result<(), Fatal> {
         ),
         (false, true) => format!(
             "wrote     a new certificate to {dir}, which also has the names of the earlier one\n\
-             next      copy tls.crt and tls.key to each host, whose node reloads them; a new host needs the whole folder"
+             next      copy tls.crt and tls.key to each host, whose node reloads them; a new host needs the whole folder,\n          and a place among the endpoints of client.env"
         ),
         (false, false) => {
             format!("the certificate in {dir} has these names and is not due; nothing was changed")

@@ -68,6 +68,13 @@ impl SecureFiles {
         self.create_missing().and_then(|()| self.renew(hosts)).map_err(|error| self.failed(&error))
     }
 
+    /// Like [`Self::prepare`] for a cluster that may be running, to which any new secret would be foreign.
+    pub(super) fn renew_only(&self, hosts: &[String]) -> Result<bool, Fatal> {
+        // Only that file has the names of the other hosts.
+        let has_names = self.read("tls.crt").and_then(|pem| pki::inspect(&pem).map_err(invalid));
+        has_names.and_then(|_| self.renew(hosts)).map_err(|error| self.failed(&error))
+    }
+
     /// Creates a file, unless it exists.
     pub(super) fn add(&self, name: &str, text: &str) -> io::Result<()> {
         if self.path(name).try_exists()? { Ok(()) } else { self.write(name, text) }
@@ -79,7 +86,7 @@ impl SecureFiles {
         } else {
             ExitReason::DataUnwritable
         };
-        let advice = "only for a new cluster, remove that directory to get new ones";
+        let advice = "put the file back, or only for a new cluster, remove that directory to get new ones";
         Fatal::new(exit, format!("cannot set up the secrets in {}: {error}; {advice}", self.0.display()))
     }
 
@@ -142,12 +149,16 @@ impl SecureFiles {
         self.write(&format!("{stem}.crt"), &pair.certificate)
     }
 
-    /// Replaces a file atomically. Only the directory's owner can read it, who may be the nodes' user while root renews.
+    /// Replaces a file atomically, and keeps its mode and owner. Only the directory's owner can read a new one.
     fn write(&self, name: &str, text: &str) -> io::Result<()> {
         let mut file = tempfile::NamedTempFile::new_in(&self.0)?;
+        let old = self.path(name).metadata().ok();
+        if let Some(old) = &old {
+            file.as_file().set_permissions(old.permissions())?;
+        }
         if rustix::process::geteuid().is_root() {
-            let dir = self.0.metadata()?;
-            fchown(&file, Some(dir.uid()), Some(dir.gid()))?;
+            let owner = old.map_or_else(|| self.0.metadata(), Ok)?;
+            fchown(&file, Some(owner.uid()), Some(owner.gid()))?;
         }
         file.write_all(text.as_bytes())?;
         file.as_file().sync_all()?;

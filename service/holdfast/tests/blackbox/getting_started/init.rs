@@ -1,7 +1,7 @@
 //! `holdfast init`, and the guide that secures three hosts with it.
 
 use std::fs;
-use std::os::unix::fs::MetadataExt as _;
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::process::{Child, Stdio};
 
 use anyhow::{Context as _, Result, ensure};
@@ -83,6 +83,7 @@ fn init_again_keeps_the_ca_the_keys_and_the_settings_and_adds_a_name() -> Result
     for host in ["n1:7700", "https://n1", "a b", ""] {
         ensure!(shell.refusal(2, &["init", path, host])?.contains("without a scheme or a port"));
     }
+    ensure!(shell.refusal(2, &["init", "n1.example.org", "n2.example.org"])?.contains("looks like a host"));
     ensure!(!dir.exists());
 
     shell.text(&["init", path, "N1.test", "[2001:db8::1]"])?;
@@ -108,7 +109,21 @@ fn init_again_keeps_the_ca_the_keys_and_the_settings_and_adds_a_name() -> Result
     );
     ensure!(kept()? == before);
 
+    // An administrator may keep these elsewhere.
+    for name in ["admin.token", "peer.key"] {
+        fs::remove_file(dir.join(name))?;
+    }
+    fs::set_permissions(dir.join("tls.key"), fs::Permissions::from_mode(0o640))?;
+    shell.text(&["init", path, "n6.test"])?;
+    ensure!(!dir.join("admin.token").exists() && !dir.join("peer.key").exists());
+    ensure!(dir.join("tls.key").metadata()?.mode() & 0o777 == 0o640);
+    let certificate = read("tls.crt")?;
+    fs::remove_file(dir.join("tls.crt"))?;
+    ensure!(shell.refusal(2, &["init", path, "n5.test"])?.contains("tls.crt"));
+
     let key = read("tls.key")?;
+    fs::write(dir.join("tls.crt"), certificate)?;
+    fs::remove_file(dir.join("node.yaml"))?;
     fs::remove_file(dir.join("ca.crt"))?;
     ensure!(shell.refusal(2, &["init", path, "n5.test"])?.contains("not ca.crt") && read("tls.key")? == key);
     Ok(())
