@@ -117,13 +117,14 @@ spec:
                       type: string
                     verb:
                       description: |-
-                        `read` or `write` for keys; `read`, `acquire` or `break` for locks and
+                        `read`, `write` or `report` for keys; `read`, `acquire` or `break` for locks and
                         elections. Each verb includes those before it.
                       enum:
                       - read
                       - write
                       - acquire
                       - break
+                      - report
                       type: string
                   required:
                   - name
@@ -131,8 +132,8 @@ spec:
                   - verb
                   type: object
                   x-kubernetes-validations:
-                  - message: write applies to keys; acquire and break apply to locks and elections
-                    rule: self.verb == 'read' || (self.verb == 'write') == (self.resource == 'keys')
+                  - message: write and report apply to keys; acquire and break apply to locks and elections
+                    rule: self.verb == 'read' || (self.verb in ['write', 'report']) == (self.resource == 'keys')
                 maxItems: 32
                 minItems: 1
                 type: array

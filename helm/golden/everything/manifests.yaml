@@ -924,6 +924,16 @@ spec:
       for: 15m
       labels:
         severity: warning
+    - alert: HoldfastTokenExpiring
+      annotations:
+        description: It is refused after that. `holdfast cluster health` names the token.
+        runbook_url: https://docs.example.com/holdfast/runbooks.md#holdfasttokenexpiring
+        summary: A client of {{ $labels.namespace }}/{{ $labels.pod }} uses a static
+          token that expires within 14 days.
+      expr: (holdfast_token_expiry_timestamp_seconds > 0) - time() < 14 * 86400
+      for: 15m
+      labels:
+        severity: warning
     - alert: HoldfastCertificateUnusable
       annotations:
         description: The member keeps using the previous ones, but would not start again.
