@@ -85,20 +85,20 @@ pub(super) async fn copy_marks(target: &ClientTarget, from: &str, to: &str) -> R
     add_marks(target, names.into_iter().map(|name| format!("{to}{name}")).collect()).await
 }
 
-/// Marks prefixes that get secret values, or warns if the caller may not.
+/// Marks prefixes that get secret values, before they are written.
 pub(super) async fn add_marks(target: &ClientTarget, marks: Vec<String>) -> Result<(), Fatal> {
     if marks.is_empty() {
         return Ok(());
     }
     let secrets = list(target).await?;
     for mark in marks.into_iter().filter(|mark| !secrets.cover(mark)) {
-        match target.client().mark_secret(&target.namespace, &mark, true).await {
-            Ok(_) => output::notice(&format!("marked {mark:?} as secret, like its source")),
-            Err(error) => output::warning(&format!(
-                "{mark:?} gets secret values, but cannot be marked: {error}; have an owner run `holdfast config secret add {}`",
-                crate::names::shell_word(&mark)
-            )),
-        }
+        target.client().mark_secret(&target.namespace, &mark, true).await.map_err(|error| {
+            let what = format!("copy secret values to {mark:?}, which must be marked first");
+            let advice =
+                format!("have an owner run `holdfast config secret add {}`", crate::names::shell_word(&mark));
+            target.refused(crate::failure::exit_reason(&error), &what, &error.to_string(), &advice)
+        })?;
+        output::notice(&format!("marked {mark:?} as secret, like its source"));
     }
     Ok(())
 }

@@ -230,10 +230,10 @@ impl Service {
         }
         self.catch_up(caller).await?;
         let lost = self.raft.read(|view| {
-            let mut remaining = Layerings::new();
+            let mut remaining = Vec::new();
             if let ReleaseAction::Create(new) = action {
                 // The older ones go one by one.
-                remaining.insert([&new.base[..], std::slice::from_ref(prefix)].concat());
+                remaining.push([&new.base[..], std::slice::from_ref(prefix)].concat());
             } else if let ReleaseAction::Delete(Some(name)) = action {
                 let others = view.releases(namespace, prefix)?.kept.into_iter().filter(|it| it.name != *name);
                 remaining.extend(others.map(|it| it.prefixes));

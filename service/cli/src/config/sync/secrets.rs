@@ -24,7 +24,10 @@ impl KnownSecrets {
             PathBuf::from(name)
         });
         let stored = copy.as_ref().and_then(|copy| serde_json::from_slice(&std::fs::read(copy).ok()?).ok());
-        Self { copy, is_known: stored.is_some(), prefixes: stored.unwrap_or_default() }
+        // Until the prefixes are known, any value may be secret.
+        let mut all = SecretPrefixes::default();
+        all.prefixes.push(String::new());
+        Self { copy, is_known: stored.is_some(), prefixes: stored.unwrap_or(all) }
     }
 
     /// Reads the prefixes again. It fails only if they have never been read.
@@ -35,7 +38,7 @@ impl KnownSecrets {
                 Err(_) if self.is_known => return Ok(()),
                 Err(error) => return Err(format!("cannot list the secret prefixes: {error}")),
             };
-        if let Some(copy) = self.copy.as_ref().filter(|_| prefixes != self.prefixes) {
+        if let Some(copy) = self.copy.as_ref().filter(|_| !self.is_known || prefixes != self.prefixes) {
             // Saving the last good copy fails for the same reasons, and reports them.
             let _ = copy.parent().map(std::fs::create_dir_all);
             let _ = std::fs::write(copy, serde_json::json!(prefixes).to_string());

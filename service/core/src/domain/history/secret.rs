@@ -3,7 +3,7 @@
 //! Only the marks are stored. The overrides are derived when they are read, so they include the keys that were written after the
 //! release, and apply knows nothing of them. An override gets a mark of its own before its releases go.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 use crate::domain::entry::Entry;
@@ -16,8 +16,8 @@ use crate::{ConfigKey, NamespaceName, Revision};
 /// The number of secret prefixes beyond which a layer that overrides a secret is secret as a whole.
 const DERIVED_PREFIXES_MAX: usize = RELEASE_KEYS_MAX;
 
-/// The lists of layers that the releases of a namespace have.
-pub type Layerings = BTreeSet<Vec<String>>;
+/// The lists of layers that the releases of a namespace have, each with the keys that the newest such release has in its base.
+pub type Layerings = BTreeMap<Vec<String>, BTreeSet<String>>;
 
 /// The prefixes of the keys whose values are secret.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -66,8 +66,14 @@ impl<T: Tables> View<'_, T> {
     pub fn layerings(&self, namespace: &NamespaceName) -> Result<Layerings, Fault> {
         let mut found = Layerings::new();
         for prefix in self.released_prefixes(namespace)?.keys() {
-            let all = self.releases(namespace, prefix)?.kept.into_iter().map(|release| release.prefixes);
-            found.extend(all.filter(|layers| layers.len() > 1));
+            for release in self.releases(namespace, prefix)?.kept.into_iter().rev() {
+                if release.prefixes.len() > 1 && !found.contains_key(&release.prefixes) {
+                    let base = &release.prefixes[..release.prefixes.len() - 1];
+                    let keys = self.release_items(&release)?.into_iter().map(|item| String::from(item.key));
+                    let keys = keys.filter(|key| base.iter().any(|layer| key.starts_with(layer))).collect();
+                    found.insert(release.prefixes, keys);
+                }
+            }
         }
         Ok(found)
     }
@@ -76,6 +82,16 @@ impl<T: Tables> View<'_, T> {
     pub fn secrets<L: AsRef<Layerings>>(
         &self,
         namespace: &NamespaceName,
+        layerings: impl FnOnce() -> Result<L, Fault>,
+    ) -> Result<Secrets, Fault> {
+        self.secrets_by(namespace, &[Table::ConfigHead, Table::ConfigVersion], layerings)
+    }
+
+    /// The same, if a layer that is secret as a whole has the keys in these tables, besides those of the layerings.
+    fn secrets_by<L: AsRef<Layerings>>(
+        &self,
+        namespace: &NamespaceName,
+        tables: &[Table],
         layerings: impl FnOnce() -> Result<L, Fault>,
     ) -> Result<Secrets, Fault> {
         let mut all = Secrets(self.secret_marks(namespace)?);
@@ -87,9 +103,9 @@ impl<T: Tables> View<'_, T> {
         // An override can be overridden in another release. Nested layers could continue that without end.
         for _ in 0..LAYERS_MAX {
             let sources = std::mem::take(&mut newest);
-            for layers in layerings.as_ref() {
+            for (layers, released) in layerings.as_ref() {
                 for (at, layer) in layers[..layers.len() - 1].iter().enumerate() {
-                    let names = self.secret_names(namespace, &sources, layers, layer)?;
+                    let names = self.secret_names(namespace, tables, &sources, (layers, released), layer)?;
                     for later in &layers[at + 1..] {
                         self.add_overrides(namespace, later, &names, [&mut all, &mut newest])?;
                     }
@@ -108,12 +124,14 @@ impl<T: Tables> View<'_, T> {
         &self,
         namespace: &NamespaceName,
         prefix: &str,
-        remaining: Layerings,
+        remaining: impl IntoIterator<Item = Vec<String>>,
     ) -> Result<Vec<String>, Fault> {
         let before = self.layerings(namespace)?;
-        let of_others = before.iter().filter(|layers| layers.last().is_none_or(|last| last != prefix));
-        let after = Layerings::from_iter(of_others.cloned().chain(remaining));
-        let kept = self.secrets(namespace, || Ok(Box::new(after)))?;
+        let of_others = before.keys().filter(|layers| layers.last().is_none_or(|last| last != prefix));
+        let after =
+            Layerings::from_iter(of_others.cloned().chain(remaining).map(|layers| (layers, BTreeSet::new())));
+        // A key that was deleted from a base is known only until its history and its last release go.
+        let kept = self.secrets_by(namespace, &[Table::ConfigHead], || Ok(Box::new(after)))?;
         let mut lost = Vec::new();
         for secret in
             self.secrets(namespace, || Ok(Box::new(before)))?.0.into_iter().filter(|it| !kept.cover(it))
@@ -131,20 +149,24 @@ impl<T: Tables> View<'_, T> {
     fn secret_names(
         &self,
         namespace: &NamespaceName,
+        tables: &[Table],
         secrets: &Secrets,
-        layers: &[String],
+        (layers, released): (&[String], &BTreeSet<String>),
         layer: &str,
     ) -> Result<Vec<String>, Fault> {
-        let mut keys = Vec::new();
+        let mut keys = BTreeSet::new();
         if secrets.cover(layer) {
-            // Of a layer that is secret as a whole, only the keys that exist count, or all later layers would be secret too.
+            // Of a layer that is secret as a whole, only the known keys count, or all later layers would be secret too.
+            keys.extend(under(released, layer).cloned());
             let range = KeyRange::prefix(key::config_prefix(namespace, layer.as_bytes()));
-            for (row, _) in record::rows(self.tables(), Table::ConfigHead, &range, DERIVED_PREFIXES_MAX + 1)?
-            {
-                keys.push(String::from(KeyReader::new(Table::ConfigHead, &row).last_config()?.1));
-            }
-            if keys.len() > DERIVED_PREFIXES_MAX {
-                return Ok(vec![String::new()]);
+            for table in tables.iter().copied() {
+                let rows = record::rows(self.tables(), table, &range, DERIVED_PREFIXES_MAX + 1)?;
+                if rows.len() > DERIVED_PREFIXES_MAX {
+                    return Ok(vec![String::new()]);
+                }
+                for (row, _) in rows {
+                    keys.insert(String::from(KeyReader::new(table, &row).config()?.1));
+                }
             }
         } else {
             keys.extend(under(&secrets.0, layer).cloned());

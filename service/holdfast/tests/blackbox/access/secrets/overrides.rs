@@ -59,6 +59,33 @@ async fn an_override_stays_secret_when_its_releases_go() -> Result<()> {
 }
 
 #[tokio::test]
+async fn an_override_stays_secret_when_the_key_that_it_replaces_goes() -> Result<()> {
+    let cluster = Cluster::start(1).await?;
+    let shell = Shell::at(&cluster.endpoints())?;
+    let config = |line: &str| shell.text(&Vec::from_iter(format!("config {line}").split(' ')));
+    let steps = [
+        "put a/kept 1,put a/early 1,put b/early 1,secret add a/,release create a/ b/,put a/late 1,put b/late 1",
+        "rm a/early,rm a/late",
+        "release create a/ b/ --keep 1,erase a/early,erase a/late",
+    ];
+    for step in steps {
+        step.split(',').try_for_each(|line| config(line).map(drop))?;
+        let listed = shell.json(&["config", "secret", "list"])?;
+        assert_eq!(listed["prefixes"], json!(["a/", "b/early", "b/kept", "b/late"]), "after {step}");
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_copy_of_a_secret_that_cannot_be_marked_is_refused() -> Result<()> {
+    let planted = super::Planted::new(1).await?;
+    let user = planted.shell(&planted.cluster.token_with_role("user", "user", Some("default")).await?)?;
+    let refusal = user.refusal(6, &["config", "promote", "prod/", "copy/", "--include-secrets"])?;
+    assert!(refusal.contains("config secret add copy/db/password"), "{refusal}");
+    user.refusal(3, &["config", "get", "copy/db/password"]).map(drop)
+}
+
+#[tokio::test]
 async fn can_i_and_whoami_say_what_a_request_would_get() -> Result<()> {
     let planted = super::Planted::new(1).await?;
     let viewer = planted.shell(&planted.viewer)?;
