@@ -343,7 +343,8 @@ impl ReleaseStatus {
     #[must_use]
     pub fn lacks_voter(&self) -> bool {
         let followers = || self.consumers.iter().filter(|it| !it.follows_keys);
-        followers().next().is_some() && followers().all(|it| it.lacks_vote)
+        // One that has read its config once and exited tests nothing.
+        followers().any(|it| it.lacks_vote) && followers().all(|it| it.lacks_vote || it.once)
     }
 
     /// Returns the state of a consumer as words for people. Unlike [`Consumer::state`], it takes the rollout into account.

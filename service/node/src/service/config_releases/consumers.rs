@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_api::releases::ConsumerReport;
-use holdfast_core::access::{Need, Requester, Resource, Verb, authorize};
+use holdfast_core::access::{Checked, Need, Requester, Resource, Verb, authorize};
 use holdfast_core::{LeaderId, NamespaceName, Revision};
 use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
@@ -95,9 +95,17 @@ impl Service {
         namespace: &NamespaceName,
         report: &ConsumerReport,
     ) -> bool {
+        !requester.is_enforced || self.check_vote(requester, namespace, report).is_ok()
+    }
+
+    fn check_vote(
+        &self,
+        requester: &Requester,
+        namespace: &NamespaceName,
+        report: &ConsumerReport,
+    ) -> Checked {
         let prefix = report.prefixes.last().map_or("", String::as_str);
-        let need = || Need::prefix(namespace, Verb::Report, Resource::Keys, prefix);
-        !requester.is_enforced || authorize(&self.policy(), requester, &[need()]).is_ok()
+        authorize(&self.policy(), requester, &[Need::prefix(namespace, Verb::Report, Resource::Keys, prefix)])
     }
 
     /// Gives a report to the leader, and returns a revision that includes every acknowledged change of releases.
@@ -108,6 +116,15 @@ impl Service {
         report: ConsumerReport,
     ) -> Result<Revision> {
         let has_vote = self.has_vote(caller.requester(), namespace, &report);
+        let requester = caller.requester();
+        if report.released
+            && !requester.is_enforced
+            && requester.principal().is_some()
+            && let Err(denial) = self.check_vote(requester, namespace, &report)
+        {
+            self.denials
+                .record(&caller.authenticated, format!("{denial}, and would have no vote in rollouts"));
+        }
         let record = RecordReport(namespace.clone(), AsJson(report));
         if has_vote {
             return self.on_leader(caller, &record).await;

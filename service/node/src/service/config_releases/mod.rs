@@ -143,7 +143,7 @@ impl Service {
             .await;
         caller.permit.end_scan();
         let status = status?.value.0;
-        let has_voter = status.consumers.iter().any(|it| !it.follows_keys && !it.lacks_vote);
+        let has_voter = status.consumers.iter().any(|it| !it.follows_keys && !it.lacks_vote && !it.once);
         if has_voter || (status.complete && !status.lacks_voter()) {
             return Ok(());
         }

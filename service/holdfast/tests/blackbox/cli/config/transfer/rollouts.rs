@@ -345,6 +345,29 @@ async fn a_reader_without_the_verb_report_follows_releases_without_a_vote() -> R
 }
 
 #[tokio::test]
+async fn permissive_reports_a_missing_vote_and_a_consumer_that_has_exited_is_no_voter() -> Result<()> {
+    for mode in [AccessMode::Permissive, AccessMode::Enforced] {
+        let cluster = Cluster::start_secure(1, mode).await?;
+        let admin = cluster.shell()?.with_env("HOLDFAST_TOKEN", cluster.security().admin_token());
+        let viewer =
+            admin.clone().with_env("HOLDFAST_TOKEN", &cluster.token_with_role("v", "viewer", None).await?);
+        let scratch = Scratch::new()?;
+        let [laptop, once, log] = ["laptop", "once", "log"].map(|name| scratch.path().join(name));
+        release_first(&admin)?;
+        let _follower = Running::sync(&viewer, &laptop, &log, &["--released", "--name=laptop"])?;
+        status_shows(&admin, "laptop").await?;
+        if mode == AccessMode::Permissive {
+            ensure!(String::from_utf8(admin.run(&["access", "report"])?.stdout)?.contains("no vote"));
+            continue;
+        }
+        admin.text(&["config", "sync", "app/", text(&once)?, "--released", "--once", "--name=init"])?;
+        release(&admin, "untested")?;
+        ensure!(admin.refusal(CONFLICT, &config("release rollout app/"))?.contains("--force"));
+    }
+    Ok(())
+}
+
+#[tokio::test]
 async fn a_new_leader_starts_no_rollout_before_it_knows_whether_any_consumer_has_a_vote() -> Result<()> {
     let mut cluster = Cluster::start_secure(1, AccessMode::Enforced).await?;
     let admin = cluster.shell()?.with_env("HOLDFAST_TOKEN", cluster.security().admin_token());
