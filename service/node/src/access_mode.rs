@@ -5,7 +5,7 @@
 
 use holdfast_runtime::exit::{ExitReason, Fatal};
 use holdfast_runtime::tls::AccessMode;
-use holdfast_storage::data_dir::{DataDir, recorded_access_mode};
+use holdfast_storage::data_dir::{DataDir, record_access_mode, recorded_access_mode};
 
 use crate::config::NodeConfig;
 use crate::node::{damage_advice, open_failed, start_failed};
@@ -15,21 +15,41 @@ pub(crate) const fn of_unrecorded(has_bindings: bool) -> AccessMode {
     if has_bindings { AccessMode::Enforced } else { AccessMode::Open }
 }
 
-/// Checks that the node may serve its data, and records its mode. Blocks.
-pub(crate) fn check_and_record(config: &NodeConfig, data: &DataDir) -> Result<(), Fatal> {
-    let advice = damage_advice(data.is_standby());
-    let recorded = recorded_access_mode(data.root()).map_err(|error| open_failed(&error, advice))?;
-    if recorded == Some(config.access_mode) {
-        return Ok(());
-    }
-    if !config.access_mode.is_secure() && (recorded.is_some() || data.cluster_id().is_some()) {
-        let of_data = recorded.map_or_else(|| holdfast_raft::has_bindings(data).map(of_unrecorded), Ok);
-        check_may_open(config, of_data.map_err(|error| start_failed(data.root(), &error, advice))?)?;
-    }
-    data.record_access_mode(config.access_mode).map_err(|error| open_failed(&error, advice))
+/// Returns the mode that another node has named. One that this build does not know is no weaker one.
+pub(crate) fn named(name: &str) -> AccessMode {
+    AccessMode::named(name).unwrap_or(AccessMode::Enforced)
 }
 
-fn check_may_open(config: &NodeConfig, of_data: AccessMode) -> Result<(), Fatal> {
+/// Checks that the node may serve its data. Blocks.
+pub(crate) fn check(config: &NodeConfig, data: &DataDir) -> Result<(), Fatal> {
+    let advice = damage_advice(data.is_standby());
+    let of_data = match recorded_access_mode(data.root()).map_err(|error| open_failed(&error, advice))? {
+        _ if config.access_mode.is_secure() => return Ok(()),
+        Some(recorded) => recorded,
+        None if data.cluster_id().is_none() => return Ok(()),
+        None => of_unrecorded(
+            holdfast_raft::has_bindings(data).map_err(|error| start_failed(data.root(), &error, advice))?,
+        ),
+    };
+    check_may_open(config, of_data)
+}
+
+/// Records the node's mode, once nothing else can refuse the start. Blocks.
+pub(crate) fn record(config: &NodeConfig, data: &DataDir) -> Result<(), Fatal> {
+    let record = |recorded| {
+        if recorded == Some(config.access_mode) {
+            Ok(())
+        } else {
+            record_access_mode(data.root(), config.access_mode)
+        }
+    };
+    recorded_access_mode(data.root())
+        .and_then(record)
+        .map_err(|error| open_failed(&error, damage_advice(data.is_standby())))
+}
+
+/// Checks that an open node may serve data of this mode.
+pub(crate) fn check_may_open(config: &NodeConfig, of_data: AccessMode) -> Result<(), Fatal> {
     let to_open = match of_data {
         AccessMode::Enforced => {
             "start it once with those settings and --access permissive, and then with --access open"

@@ -116,7 +116,7 @@ impl Node {
         };
         manage_volume(&config, &data)?;
         let checked = Arc::clone(&data);
-        blocking_step(&config, move |config| crate::access_mode::check_and_record(config, &checked)).await?;
+        blocking_step(&config, move |config| crate::access_mode::check(config, &checked)).await?;
         let identity = data.identity();
         let peer_metrics = Arc::new(PeerMetrics::default());
         let link_keys =
@@ -139,6 +139,8 @@ impl Node {
         let StartedRaft { handle, notices, snapshots, watcher, read_index_task } = started
             .map_err(|error| start_failed(&config.data_dir, &error, damage_advice(data.is_standby())))?;
         check_expected_cluster(&config, &data, &handle)?;
+        let served = Arc::clone(&data);
+        blocking_step(&config, move |config| crate::access_mode::record(config, &served)).await?;
         let (control, drain) = drain();
         control.publish(crate::serving::state_of(&handle, false));
         loops.spawn(crate::serving::publish(handle.clone(), config.raft.election_ms_max, control.clone()));

@@ -4,7 +4,7 @@
 //! |---|---|---|
 //! | `key` | revision, `_`, position within it, and `t` for a delete | [`KeyValue`] |
 //! | `lease` | lease ID | its ID and TTL |
-//! | `meta` | a name | the compacted revision, and Raft's position |
+//! | `meta` | a name | the compacted revision, Raft's position, and the access mode if Holdfast wrote it |
 //! | `alarm` | a member and its alarm | empty |
 //! | `authUsers`, `authRoles` | a name | not read |
 
@@ -22,6 +22,8 @@ use crate::KeyValue;
 
 const HASH_BYTES: usize = 32;
 const ALARM_CORRUPT: i32 = 2;
+/// etcd ignores a name that it does not know.
+const ACCESS_MODE: &str = "holdfastAccess";
 const COMPACTED: [&str; 2] = ["finishedCompactRev", "scheduledCompactRev"];
 
 #[derive(Message)]
@@ -106,6 +108,16 @@ impl Snapshot {
         Ok(newest)
     }
 
+    /// Returns the access mode of the node that wrote it, unless that was etcd.
+    pub fn access_mode(&self) -> io::Result<Option<String>> {
+        let mut mode = None;
+        self.0.each_backwards("meta", &mut |key, value| {
+            mode = (key == ACCESS_MODE.as_bytes()).then(|| String::from_utf8_lossy(value).into_owned());
+            Ok(mode.is_none())
+        })?;
+        Ok(mode)
+    }
+
     /// Returns the TTL in seconds of each lease.
     pub fn leases(&self) -> io::Result<BTreeMap<i64, i64>> {
         let mut leases = BTreeMap::new();
@@ -161,11 +173,12 @@ impl Snapshot {
 /// called twice: first with `false`, when only the lengths of the values matter.
 pub fn write<K: Iterator<Item = io::Result<KeyValue>>>(
     revision: i64,
+    access_mode: &str,
     leases: &BTreeMap<i64, i64>,
     keys: impl Fn(bool) -> K,
     mut out: impl FnMut(&[u8], u64) -> io::Result<()>,
 ) -> io::Result<()> {
-    let (start, mut left) = write_buckets(revision, leases, keys(false), &mut |_| Ok(()))?;
+    let (start, mut left) = write_buckets(revision, access_mode, leases, keys(false), &mut |_| Ok(()))?;
     let mut hash = Sha256::new();
     let mut emit = |bytes: &[u8]| {
         hash.update(bytes);
@@ -173,7 +186,7 @@ pub fn write<K: Iterator<Item = io::Result<KeyValue>>>(
         out(bytes, left)
     };
     emit(&start)?;
-    if write_buckets(revision, leases, keys(true), &mut emit)?.0 != start {
+    if write_buckets(revision, access_mode, leases, keys(true), &mut emit)?.0 != start {
         return Err(io::Error::other("the keys changed while the snapshot was written"));
     }
     out(&hash.finalize(), 0)
@@ -181,6 +194,7 @@ pub fn write<K: Iterator<Item = io::Result<KeyValue>>>(
 
 fn write_buckets(
     revision: i64,
+    access_mode: &str,
     leases: &BTreeMap<i64, i64>,
     keys: impl Iterator<Item = io::Result<KeyValue>>,
     out: &mut dyn FnMut(&[u8]) -> io::Result<()>,
@@ -199,10 +213,11 @@ fn write_buckets(
     // etcd lets clients watch from its compacted revision, so that must be one without changes.
     let compacted = revision_key(revision + 1, 0);
     let one = 1_u64.to_be_bytes();
-    let meta: [(&str, &[u8]); 5] = [
+    let meta: [(&str, &[u8]); 6] = [
         ("confState", br#"{"voters":[1],"auto_leave":false}"#),
         ("consistent_index", &one),
         (COMPACTED[0], &compacted),
+        (ACCESS_MODE, access_mode.as_bytes()),
         (COMPACTED[1], &compacted),
         ("term", &one),
     ];

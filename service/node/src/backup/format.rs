@@ -232,11 +232,12 @@ impl Manifest {
         Some(Position { applied: STANDARD.decode(applied).ok()?, hash, milestones })
     }
 
-    /// Returns the access mode of its data, if it has a record of that. A mode that this build does not know is no weaker one.
+    /// Returns the access mode of its data, if it has a record of that.
     pub(crate) fn access_mode(&self) -> Option<AccessMode> {
-        let named =
-            self.access.as_deref().map(|name| AccessMode::named(name).unwrap_or(AccessMode::Enforced));
-        named.or(self.enforced.then_some(AccessMode::Enforced))
+        self.access
+            .as_deref()
+            .map(crate::access_mode::named)
+            .or(self.enforced.then_some(AccessMode::Enforced))
     }
 
     pub(crate) fn origin(&self) -> Origin {

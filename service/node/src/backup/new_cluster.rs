@@ -172,6 +172,11 @@ impl<'a> NewCluster<'a> {
         })
     }
 
+    /// Gives the directory at least the mode of the copy.
+    pub(super) fn inherit(&mut self, mode: AccessMode) {
+        self.access_mode = self.access_mode.max(mode);
+    }
+
     /// Stores the rows of a part of a backup.
     pub(super) fn write(&self, item: &BackupItem<'_>) -> Result<(), RestoreError> {
         let BackupItem::Rows(rows) = item else { return Ok(()) };
@@ -206,7 +211,7 @@ impl<'a> NewCluster<'a> {
         let unrecorded = access_mode::of_unrecorded(policy.records(Kind::Binding).next().is_some());
         let recorded =
             manifest.map_or_else(|| self.request.access_mode_of_directory(), Manifest::access_mode);
-        self.access_mode = self.access_mode.max(recorded.unwrap_or(unrecorded));
+        self.inherit(recorded.unwrap_or(unrecorded));
         let kind = if manifest.is_some() { RestoreKind::Backup } else { self.request.kind };
         raft::begin_lineage(&self.state, kind, &lineage).map_err(RestoreError::Rows)?;
         self.finish(&lineage, leases, checksum)

@@ -8,10 +8,12 @@ use holdfast_core::Revision;
 use holdfast_core::domain::{KeyFingerprint, RestoreKind};
 use holdfast_etcd_wire::snapshot::{self, Snapshot};
 use holdfast_raft as raft;
+use holdfast_runtime::tls::AccessMode;
 use holdfast_storage::data_dir::{NodeIdentity, Occupant, Restored};
 use holdfast_storage::encryption::PrivateFile;
 use sha2::{Digest, Sha256};
 
+use crate::access_mode;
 use crate::backup::compression::decompress;
 use crate::backup::new_cluster::NewCluster;
 use crate::backup::replaced::ReplacedData;
@@ -82,7 +84,7 @@ pub fn manifest_of(file: Box<dyn Read>) -> Option<Manifest> {
 }
 
 fn import_etcd(
-    new: NewCluster<'_>,
+    mut new: NewCluster<'_>,
     request: &RestoreRequest<'_>,
     file: impl Read,
     checksum: [u8; 32],
@@ -94,6 +96,7 @@ fn import_etcd(
         return Err(RestoreError::Changed);
     }
     let snapshot = Snapshot::open(move |bytes, offset| copy.read_exact_at(bytes, offset))?;
+    new.inherit(snapshot.access_mode()?.map_or(AccessMode::Open, |name| access_mode::named(&name)));
     let lineage = new.lineage(Revision::new(snapshot.revision()?.unsigned_abs()), None)?;
     // The owner of a lease may have taken a lock after the snapshot, and would hold it for as long as it can renew that lease.
     let ends_leases = request.kind == RestoreKind::Recovery || request.quiet.waits();

@@ -123,7 +123,7 @@ impl BackupReader<'_> {
     pub async fn etcd_snapshot(self, namespace: NamespaceName) -> Result<Backup<(Bytes, u64)>> {
         self.service.read_state(None, |state| state.check_namespace(&namespace))?;
         let stale = !self.service.unready_reasons().is_empty() || self.service.raft.is_standby();
-        self.audited(stale, move |export, _, send| {
+        self.audited(stale, move |export, manifest, send| {
             let mut part = Vec::new();
             let out = |bytes: &[u8], left| {
                 let mut left = left + bytes.len() as u64;
@@ -136,7 +136,14 @@ impl BackupReader<'_> {
                 }
                 Ok(())
             };
-            export.read(|view| crate::backup::etcd::export(view, &namespace, out))
+            export.read(|view| {
+                crate::backup::etcd::export(
+                    view,
+                    &namespace,
+                    manifest.access.as_deref().unwrap_or_default(),
+                    out,
+                )
+            })
         })
         .await
     }

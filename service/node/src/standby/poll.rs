@@ -9,8 +9,7 @@ use holdfast_api::client::Client;
 use holdfast_api::header;
 use holdfast_raft::{EntryId, Followed, LogBatch, Origin};
 use holdfast_runtime::seeded_bugs::{SeededBug, active};
-use holdfast_runtime::tls::AccessMode;
-use holdfast_storage::data_dir::StandbyMarker;
+use holdfast_storage::data_dir::{StandbyMarker, record_access_mode};
 use jiff::Timestamp;
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -233,33 +232,36 @@ impl Follower {
         Ok(body.freeze())
     }
 
-    /// Keeps a standby in a weaker mode from storing the data of an enforced primary, which that can become at any time.
+    /// Keeps a standby from storing the data of a primary in a stronger mode, which that can get at any time.
     pub(super) async fn check_access_mode(&self, client: &Client) -> Result<(), Problem> {
-        let has_tls = client.endpoints().any(|url| url.starts_with("https://"));
-        let mode = self.service.config.access_mode;
-        if mode.is_enforced() || !has_tls {
+        let config = &self.service.config;
+        let mode = config.access_mode;
+        if mode.is_enforced() || !client.endpoints().any(|url| url.starts_with("https://")) {
             return Ok(());
         }
         let primary = client.succession().await.map_err(|error| Problem::of_request(&error))?.value;
-        if primary.access != AccessMode::Enforced.as_str() {
+        let of_primary = crate::access_mode::named(&primary.access);
+        let problem = || {
+            Problem::new(
+                "access-mode",
+                format_args!("it runs with --access {of_primary}, and this standby with {mode}"),
+            )
+        };
+        if mode.is_secure() {
+            // It has only what its primary gave to anyone, and may be in the middle of a migration.
+            return if mode < of_primary { Err(problem()) } else { Ok(()) };
+        }
+        if crate::access_mode::check_may_open(config, of_primary).is_ok() {
             return Ok(());
         }
-        let detail = format!(
-            "it runs with --access enforced, and this standby with {mode}; restart this standby as enforced"
-        );
-        // A permissive standby has only what its primary gave to anyone, and may be in the middle of a migration.
-        if mode.is_secure() {
-            return Err(Problem::new("access-mode", detail));
-        }
-        let data = Arc::clone(&self.service.data);
-        let recorded =
-            tokio::task::spawn_blocking(move || data.record_access_mode(AccessMode::Enforced)).await;
+        let root = self.service.data.root().to_owned();
+        let recorded = tokio::task::spawn_blocking(move || record_access_mode(&root, of_primary)).await;
         if !matches!(recorded, Ok(Ok(()))) {
             return Err(Problem::disk_full());
         }
         // The next start refuses, as does every later one.
         self.service.following.starts_over.cancel();
-        Err(Problem::new("access-mode", detail))
+        Err(problem())
     }
 
     /// Checks that a batch is from the cluster that this standby follows, or from a successor whose log continues its own.

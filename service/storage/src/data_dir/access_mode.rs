@@ -4,7 +4,7 @@ use std::path::Path;
 
 use holdfast_runtime::tls::AccessMode;
 
-use super::{DataDir, OpenError, read, write};
+use super::{OpenError, read, write};
 use crate::record::RecordKind;
 
 pub(super) const ACCESS: &str = "ACCESS";
@@ -20,13 +20,7 @@ pub fn recorded_access_mode(root: &Path) -> Result<Option<AccessMode>, OpenError
     str::from_utf8(&payload).ok().and_then(AccessMode::named).map(Some).ok_or_else(unknown)
 }
 
-pub(super) fn record(root: &Path, mode: AccessMode) -> Result<(), OpenError> {
+/// Durably records the mode of a data directory. Blocks.
+pub fn record_access_mode(root: &Path, mode: AccessMode) -> Result<(), OpenError> {
     write(root, ACCESS, &ACCESS_RECORD.seal(ACCESS.as_bytes(), |out| out.extend(mode.as_str().bytes())))
-}
-
-impl DataDir {
-    /// Durably records the access mode of the data. Blocks.
-    pub fn record_access_mode(&self, mode: AccessMode) -> Result<(), OpenError> {
-        record(&self.root, mode)
-    }
 }

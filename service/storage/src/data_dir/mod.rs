@@ -17,7 +17,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-pub use access_mode::recorded_access_mode;
+pub use access_mode::{record_access_mode, recorded_access_mode};
 pub use aside::{delete_kept, kept_data, set_aside};
 use bytes::Bytes;
 use holdfast_core::NodeId;

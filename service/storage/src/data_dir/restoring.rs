@@ -159,7 +159,7 @@ impl NewDirectory {
 
     /// Records the access mode that its data inherits.
     pub fn record_access_mode(&self, mode: AccessMode) -> Result<(), OpenError> {
-        access_mode::record(&self.root, mode)
+        access_mode::record_access_mode(&self.root, mode)
     }
 
     /// Durably installs the directory with `identity`. Returns the new path of the data that it replaced.

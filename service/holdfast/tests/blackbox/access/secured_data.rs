@@ -4,8 +4,12 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use holdfast_api::client::WriteOptions;
-use holdfast_tests::harness::{AccessMode, Binary, Cluster, Node, NodeOptions, Polled, Scratch, Shell, poll};
+use holdfast_tests::harness::{
+    AccessMode, Binary, Cluster, Node, NodeOptions, Polled, Scratch, Security, Shell, poll,
+};
 
 const SECRET: &str = "a password of the secured cluster";
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -19,6 +23,9 @@ enum Way {
     /// Another node is given the volume.
     Adoption,
     Restore,
+    RestoreOfEtcdSnapshot,
+    /// A start in a weaker mode was refused for another reason.
+    RefusedStart,
     Recovery,
     RecoveryAfterUpgrade,
     RecoveryFromBackup,
@@ -27,11 +34,13 @@ enum Way {
     Switch,
 }
 
-const WAYS: [Way; 10] = [
+const WAYS: [Way; 12] = [
     Way::Restart,
     Way::RestartAfterUpgrade,
     Way::Adoption,
     Way::Restore,
+    Way::RestoreOfEtcdSnapshot,
+    Way::RefusedStart,
     Way::Recovery,
     Way::RecoveryAfterUpgrade,
     Way::RecoveryFromBackup,
@@ -103,15 +112,30 @@ async fn prepare(way: Way, cluster: &mut Cluster, scratch: &Scratch) -> Result<(
     let offline = Shell::without_endpoint()?;
     let backup = scratch.path().join("backup").display().to_string();
     shell.text(&["backup", &backup])?;
+    if matches!(way, Way::RestoreOfEtcdSnapshot) {
+        cluster.wait_etcd().await?;
+        let url = format!("https://{}/v3/maintenance/snapshot", cluster.nodes()[0].etcd_address());
+        let parts =
+            security.http(Some(security.admin_token()))?.post(url).body("{}").send().await?.text().await?;
+        let mut snapshot = Vec::new();
+        for line in parts.lines() {
+            let part: serde_json::Value = serde_json::from_str(line)?;
+            STANDARD.decode_vec(part["result"]["blob"].as_str().context("a blob")?, &mut snapshot)?;
+        }
+        std::fs::write(&backup, snapshot)?;
+    }
     let id = shell.json(&["cluster", "status"])?["cluster_id"].as_str().context("a cluster id")?.to_owned();
     let binary = Binary::locate()?;
     let own_dir = cluster.nodes()[0].data_dir().to_owned();
     let folder = match way {
-        Way::Restart | Way::RestartAfterUpgrade | Way::Recovery | Way::RecoveryAfterUpgrade => {
-            own_dir.parent().context("a parent")?
-        }
+        Way::Restart
+        | Way::RestartAfterUpgrade
+        | Way::RefusedStart
+        | Way::Recovery
+        | Way::RecoveryAfterUpgrade => own_dir.parent().context("a parent")?,
         Way::Adoption
         | Way::Restore
+        | Way::RestoreOfEtcdSnapshot
         | Way::RecoveryFromBackup
         | Way::NewStandby
         | Way::RestartedStandby
@@ -141,7 +165,16 @@ async fn prepare(way: Way, cluster: &mut Cluster, scratch: &Scratch) -> Result<(
         Way::Restart | Way::RestartAfterUpgrade | Way::Switch => {}
         Way::NewStandby | Way::RestartedStandby => return Ok((node()?, standby_flags(cluster))),
         Way::Adoption => ensure!(Command::new("cp").arg("-aT").arg(&own_dir).arg(&dir).status()?.success()),
-        Way::Restore => {
+        Way::RefusedStart => {
+            let mut refused = node()?;
+            refused.secure(&security, AccessMode::Permissive);
+            refused.set_args(vec!["--cluster-id=another".to_owned()]);
+            // The cluster of a former standby is checked last.
+            std::fs::write(own_dir.join("WAS_STANDBY"), "")?;
+            refused.start()?;
+            ensure!(refused.wait_exit(TIMEOUT).await?.code() == Some(12));
+        }
+        Way::Restore | Way::RestoreOfEtcdSnapshot => {
             drop(offline.text(&["restore", &backup, "--data-dir", &dir, "--quiet-period", "0s"])?)
         }
         Way::Recovery | Way::RecoveryAfterUpgrade => {
@@ -159,7 +192,12 @@ async fn no_way_of_starting_secured_data_without_its_settings_serves_it() -> Res
     for way in WAYS {
         let check = async {
             // It has no binding, so only the recorded mode says that it is secured.
-            let mut cluster = Cluster::start_secure(1, AccessMode::Enforced).await?;
+            let has_etcd = matches!(way, Way::RestoreOfEtcdSnapshot);
+            let options = if has_etcd { NodeOptions::default().with_etcd() } else { NodeOptions::default() };
+            let security = Security::generate()?;
+            let mut cluster =
+                Cluster::start_secured(&Binary::locate()?, 1, AccessMode::Enforced, &security, &options)
+                    .await?;
             put_secret(&cluster).await?;
             let scratch = Scratch::new()?;
             let (mut node, flags) = prepare(way, &mut cluster, &scratch).await?;
@@ -214,6 +252,9 @@ async fn an_open_standby_exits_when_its_primary_becomes_enforced() -> Result<()>
     let scratch = Scratch::new()?;
     let options = NodeOptions { args: standby_flags(&cluster), env: Vec::new() };
     let mut standby = Node::new(&Binary::locate()?, scratch.path(), "standby", options)?;
+    check_does_not_start(&mut standby, standby_flags(&cluster)).await?;
+    let logged = std::fs::read(standby.log())?.len();
+    standby.set_args([standby_flags(&cluster), vec!["--access=open".to_owned()]].concat());
     standby.start()?;
     let client = holdfast_api::client::Client::new([standby.api_url()])?;
     poll("the standby to follow", TIMEOUT, async || match client.cluster_health().await {
@@ -226,7 +267,7 @@ async fn an_open_standby_exits_when_its_primary_becomes_enforced() -> Result<()>
 
     cluster.restart_in(0, AccessMode::Enforced).await?;
     put_secret(&cluster).await?;
-    check_refuses(&mut standby, 0).await
+    check_refuses(&mut standby, logged).await
 }
 
 #[tokio::test]

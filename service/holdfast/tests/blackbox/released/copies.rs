@@ -1,9 +1,13 @@
 //! New clusters from the backups, exports and surviving members of the releases.
 
+use std::time::Duration;
+
 use anyhow::{Context, Result, ensure};
-use holdfast_tests::harness::{Binary, Cluster, Node, Scratch, Shell};
+use holdfast_storage::data_dir::{record_access_mode, recorded_access_mode};
+use holdfast_tests::harness::{AccessMode, Binary, Cluster, Node, Scratch, Shell};
 use serde_json::Value;
 
+use super::exchanges::RecordedExchange;
 use super::{Fixture, RELEASES, check_newest_level, recover};
 
 /// Parts of the paths whose responses a restore keeps.
@@ -29,7 +33,36 @@ async fn restore(release: Fixture) -> Result<()> {
     let mut restore = vec!["restore", &backup, "--data-dir", &data_dir];
     restore.extend(key.iter().map(String::as_str));
     Shell::without_endpoint()?.text(&restore)?;
+    let inherited = if has_policy(release)? { AccessMode::Enforced } else { AccessMode::Open };
+    ensure!(recorded_access_mode(node.data_dir())? == Some(inherited));
+    record_access_mode(node.data_dir(), AccessMode::Open)?;
     check_copy(release, &Cluster::resume(vec![node], scratch).await?).await
+}
+
+fn has_policy(release: Fixture) -> Result<bool> {
+    Ok(release.exchanges()?.iter().any(RecordedExchange::reads_policy))
+}
+
+#[tokio::test]
+async fn a_store_with_bindings_does_not_start_as_open() -> Result<()> {
+    let mut refused = 0;
+    for release in RELEASES {
+        if has_policy(release)? {
+            let scratch = Scratch::new()?;
+            release.unpack_unchanged(scratch.path())?;
+            let mut node = Node::new(&Binary::locate()?, scratch.path(), "n0", release.options())?;
+            node.start()?;
+            let status = node.wait_exit(Duration::from_secs(60)).await?;
+            ensure!(
+                status.code() == Some(2) && node.log_tail().contains("secured cluster"),
+                "{}",
+                node.describe()
+            );
+            refused += 1;
+        }
+    }
+    ensure!(refused > 0);
+    Ok(())
 }
 
 #[tokio::test]

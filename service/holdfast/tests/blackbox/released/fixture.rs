@@ -6,8 +6,9 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use holdfast_storage::data_dir::record_access_mode;
 use holdfast_tests::harness::{
-    Addresses, Binary, Cluster, Node, NodeOptions, Polled, Scratch, in_checkout, poll,
+    AccessMode, Addresses, Binary, Cluster, Node, NodeOptions, Polled, Scratch, in_checkout, poll,
 };
 
 use super::VOTERS;
@@ -38,8 +39,19 @@ impl Fixture {
         NodeOptions { args: key.into_iter().collect(), env: Vec::new() }
     }
 
-    /// Unpacks its data directories into `dir`.
+    /// Unpacks its data directories into `dir`, and opens them as an administrator would: most have bindings.
     pub(crate) fn unpack_into(self, dir: &Path) -> Result<()> {
+        self.unpack_unchanged(dir)?;
+        for entry in std::fs::read_dir(dir)? {
+            let path = entry?.path();
+            if path.join("identity").exists() {
+                record_access_mode(&path, AccessMode::Open)?;
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn unpack_unchanged(self, dir: &Path) -> Result<()> {
         let mut tar = Command::new("tar");
         tar.args(["--no-same-owner", "-xzf"]).arg(self.file("nodes.tar.gz")?).current_dir(dir);
         ensure!(tar.status().context("run tar")?.success(), "the nodes cannot be unpacked");
