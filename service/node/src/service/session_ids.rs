@@ -4,7 +4,7 @@
 //! show, and which its owner can still call by the chosen id. So every id in the state names one session, whoever reads it.
 
 use holdfast_core::SessionId;
-use holdfast_core::access::Subject;
+use holdfast_core::access::{Actor, Subject};
 use holdfast_core::domain::Level;
 use holdfast_core::limits::ID_BYTES_MAX;
 use sha2::{Digest, Sha256};
@@ -16,8 +16,9 @@ use crate::service::{Caller, Service};
 const LEVEL_OF_SUBSTITUTES: Level = Level(7);
 const MARKER: &str = "by:";
 
-/// Returns the id that stands for a subject's chosen one.
-fn substitute(subject: &Subject, chosen: &SessionId) -> SessionId {
+/// Returns the id that stands for the chosen one of a subject, or else of the admin token.
+fn substitute(subject: Option<&Subject>, chosen: &SessionId) -> SessionId {
+    let subject = subject.map_or("admin", Subject::as_str);
     let digest = Sha256::digest(format!("{subject}\n{chosen}"));
     let mut id = format!("{MARKER}{}:{chosen}", hex(&digest[..8]));
     id.truncate(ID_BYTES_MAX);
@@ -71,12 +72,16 @@ impl Service {
 
     fn look_up_session(&self, caller: &Caller, chosen: &SessionId) -> Lookup {
         let requester = caller.requester();
-        let may_differ = || !chosen.is_reserved() && LEVEL_OF_SUBSTITUTES <= self.raft.cluster_level();
-        let Some(subject) = requester.subject().filter(|_| may_differ()) else {
+        let is_known = self.config.access_mode.is_secure() && requester.actor != Actor::Anonymous;
+        if !is_known || chosen.is_reserved() || self.raft.cluster_level() < LEVEL_OF_SUBSTITUTES {
             return Lookup::Found(chosen.clone());
-        };
+        }
+        let subject = requester.subject();
         let look_up = self.raft.read(|view| {
-            if view.session_owner(chosen)?.as_ref() == Some(subject) {
+            // The sessions of the admin token have no owner.
+            if view.session_owner(chosen)?.as_ref() == subject
+                && (subject.is_some() || view.session(chosen)?.is_some())
+            {
                 return Ok(Lookup::Found(chosen.clone()));
             }
             let substitute = substitute(subject, chosen);

@@ -61,8 +61,10 @@ impl<'a> Tenant<'a> {
         ensure!(view["id"] == *stored && view["keys"] == 2, "{view}");
         let listed = self.expect(200, 2, Method::GET, "sessions?prefix=worker", Value::Null).await?;
         ensure!(listed["items"][0]["id"] == *stored, "{listed}");
-        let mut events =
-            self.send(0, Method::GET, &format!("{SESSION}/events"), Value::Null).await?.error_for_status()?;
+        let mut events = self
+            .send(0, Method::GET, &format!("{SESSION}/events?initial=state"), Value::Null)
+            .await?
+            .error_for_status()?;
         let mut text = String::new();
         while !text.contains(stored.as_str().context("an id")?) {
             text += str::from_utf8(&events.chunk().await?.context("the watch ended")?)?;
@@ -84,6 +86,12 @@ async fn tenants_with_the_same_session_id_each_have_their_own_session() -> Resul
     ensure!(first["id"] == "worker-1" && second["id"] != "worker-1", "{first} {second}");
     shop.fill_session(&first["id"]).await?;
     billing.fill_session(&second["id"]).await?;
+
+    let admin = cluster.admin()?;
+    let own = admin.put_session("worker-1", &holdfast_api::sessions::SessionRequest::default()).await?.value;
+    ensure!(own.claims.is_empty(), "{own:?}");
+    admin.delete_session("worker-1").await?;
+    shop.expect(200, 0, Method::GET, SESSION, Value::Null).await?;
 
     let stored = format!("sessions/{}", second["id"].as_str().context("an id")?);
     shop.expect(403, 0, Method::DELETE, &stored, Value::Null).await?;
