@@ -6,6 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_core::access::{Kind, Spec};
 use holdfast_runtime::scheduling::next_tick;
 use jiff::{SignedDuration, Timestamp};
 
@@ -67,12 +68,41 @@ impl Service {
         if config.access_mode == AccessMode::Permissive {
             settings.push("runs with --access permissive, which protects no data".to_owned());
         }
-        settings.extend(self.describe_expiring_tokens());
+        settings.extend(self.credential_warnings());
         let erase = self
             .raft
             .scrub_failure()
             .map(|why| ("erase", format!("still has erased values in its files: {why}")));
         settings.into_iter().map(|detail| ("settings", detail)).chain(erase).collect()
+    }
+
+    /// Describes the certificates and the static tokens that end soon, or have ended.
+    fn credential_warnings(&self) -> Vec<String> {
+        let Some(tls) = self.tls() else { return Vec::new() };
+        let own = tls.certificate();
+        let now = Timestamp::now();
+        let notice = EXPIRY_NOTICE.min(own.not_after.duration_since(own.not_before) / 4);
+        let mut warnings = Vec::new();
+        for (flag, expiry) in [("--tls-cert-file", own.not_after), ("--tls-ca-file", tls.issuer_expiry())] {
+            if expiry < now {
+                warnings.push(format!(
+                    "accepts no client or peer, because the certificate in {flag} expired at {expiry}"
+                ));
+            } else if expiry.duration_since(now) < notice {
+                warnings
+                    .push(format!("needs new files, because the certificate in {flag} expires at {expiry}"));
+            }
+        }
+        warnings.extend(self.describe_expiring_tokens());
+        let suspended = self
+            .policy()
+            .records(Kind::Token)
+            .filter(|it| matches!(it.record.spec, Spec::SuspendedToken(_)))
+            .count();
+        if suspended > 0 {
+            warnings.push(format!("refuses the static tokens that a restore has suspended, {suspended} in all; see `holdfast access token resume`"));
+        }
+        warnings
     }
 }
 
@@ -103,19 +133,10 @@ async fn watch_secret_files(service: &Arc<Service>) {
 
 async fn watch_credentials(service: &Service) {
     let mut logged = BTreeSet::new();
-    while let Some(tls) = service.tls() {
-        let own = tls.certificate();
-        let now = Timestamp::now();
-        let notice = EXPIRY_NOTICE.min(own.not_after.duration_since(own.not_before) / 4);
-        let mut warnings = BTreeSet::new();
-        for (flag, expiry) in [("--tls-cert-file", own.not_after), ("--tls-ca-file", tls.issuer_expiry())] {
-            if expiry < now {
-                warnings.insert(format!("the certificate in {flag} expired at {expiry}; no client or peer can connect until it is replaced"));
-            } else if expiry.duration_since(now) < notice {
-                warnings.insert(format!("the certificate in {flag} expires at {expiry}; replace it"));
-            }
-        }
-        warnings.extend(service.describe_expiring_tokens().map(|detail| format!("this node {detail}")));
+    while service.tls().is_some() {
+        let mut warnings = BTreeSet::from_iter(
+            service.credential_warnings().into_iter().map(|detail| format!("this node {detail}")),
+        );
         for (issuer, _) in &service.config().access.jwt.clients {
             let policy = service.policy();
             if policy.issuers().next().is_some() && policy.issuers().all(|(name, _)| name != issuer) {

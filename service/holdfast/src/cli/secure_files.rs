@@ -115,7 +115,8 @@ impl SecureFiles {
         let now = Timestamp::now();
         let mut names =
             BTreeSet::from_iter(NAMES.map(str::to_owned).into_iter().chain(hosts.iter().cloned()));
-        let bundle = self.read("ca.crt")?;
+        // During a rotation, the first CA is the new one, whose key is in ca.key.
+        let bundle = pki::inspect(&self.read("ca.crt")?).map_err(invalid)?.remove(0).pem;
         let is_usable = |pair| {
             let is_valid = |name: &String, at| pki::verify_node(&pair, &bundle, name, at).is_ok();
             names.iter().all(|name| is_valid(name, now) && is_valid(name, now + RENEW_BEFORE))

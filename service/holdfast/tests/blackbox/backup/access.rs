@@ -63,6 +63,7 @@ async fn check_access_after(command: &[&str]) -> Result<()> {
     let as_holder = |token: &str| shell.clone().with_env("HOLDFAST_TOKEN", token);
     let refusal = as_holder(&token).refusal(6, &["whoami"])?;
     ensure!(refusal.contains("holdfast access token resume nightly"), "{refusal}");
+    ensure!(shell.text(&["cluster", "health"])?.contains("a restore has suspended, 2 in all"));
     let listed = shell.run(&["access", "token", "resume"])?;
     ensure!(
         listed.status.code() == Some(2)
