@@ -126,6 +126,9 @@ impl<T: Tables> View<'_, T> {
         prefix: &str,
         remaining: impl IntoIterator<Item = Vec<String>>,
     ) -> Result<Vec<String>, Fault> {
+        if self.secret_marks(namespace)?.is_empty() {
+            return Ok(Vec::new());
+        }
         let before = self.layerings(namespace)?;
         let of_others = before.keys().filter(|layers| layers.last().is_none_or(|last| last != prefix));
         let after =
@@ -165,7 +168,10 @@ impl<T: Tables> View<'_, T> {
                     return Ok(vec![String::new()]);
                 }
                 for (row, _) in rows {
-                    keys.insert(String::from(KeyReader::new(table, &row).config()?.1));
+                    let mut reader = KeyReader::new(table, &row);
+                    let (_, key) =
+                        if table == Table::ConfigHead { reader.last_config() } else { reader.config() }?;
+                    keys.insert(String::from(key));
                 }
             }
         } else {

@@ -55,7 +55,7 @@ async fn a_node_warns_before_and_after_its_certificate_expires() -> Result<()> {
     security.replace_file(&security.cert_file(), &issued.cert_pem)?;
     wait_logged(&cluster.nodes()[0], "--tls-cert-file expires at").await?;
     let admin = cluster.shell()?.with_env("HOLDFAST_TOKEN", security.admin_token());
-    let health = admin.text(&["cluster", "health", "--tls-name", Security::TLS_NAME])?;
+    let health = admin.text(&["cluster", "health", "--tls-server-name", Security::TLS_NAME])?;
     ensure!(health.contains("--tls-cert-file expires at"), "{health}");
     wait_logged(&cluster.nodes()[0], "--tls-cert-file expired at").await
 }
