@@ -56,6 +56,12 @@ impl Service {
     }
 
     async fn compact(&self, compactor: Compactor) -> Result<Compactor> {
+        for namespace in self.raft.read(|view| view.namespaces_with_secrets())? {
+            // A full disk, which refuses a mark, needs the compaction.
+            if let Err(error) = Box::pin(self.mark_overrides_of_deleted_keys(&namespace)).await {
+                tracing::warn!(%namespace, ?error, "cannot mark the overrides of deleted secret keys");
+            }
+        }
         let now = self.raft.log_time();
         let mut total = 0;
         let mut due = self.raft.read(|view| view.compaction_due())?;
@@ -89,6 +95,7 @@ impl Service {
         else {
             return Ok(());
         };
+        Box::pin(self.mark_overrides_of_deleted_keys(namespace)).await?;
         self.finish_round(compactor).await.map(drop)
     }
 

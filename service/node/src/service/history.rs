@@ -97,7 +97,12 @@ impl Service {
     pub async fn erase(&self, caller: &Caller, erase: Erase) -> Result<Revised<Erased>> {
         let command = erase_command(&erase);
         let audited = self.authorize(caller, AccessRequest::Write(&command)).await?;
-        audited.finish(Box::pin(self.erase_for_a_while(caller, erase, false)).await)
+        let erased = async {
+            self.catch_up(caller).await?;
+            self.mark_overrides_of_deleted_keys(&erase.namespace).await?;
+            self.erase_for_a_while(caller, erase, false).await
+        };
+        audited.finish(Box::pin(erased).await)
     }
 
     /// Returns what [`Self::erase`] would, and changes nothing. It needs the same rights.

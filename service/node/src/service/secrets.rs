@@ -3,7 +3,7 @@
 //! Whatever returns values passes them through a [`SecretGuard`], on a state that is not older than they are. A caller who is no
 //! viewer has none, which the policy alone tells, so its reads cost no row.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 use super::read::StateAt;
 use super::request::AccessRequest;
 use super::write::Propose;
-use super::{Caller, Query, ReadMode, Result, Revised, Service};
+use super::{Caller, Query, ReadMode, Result, Revised, Service, ServiceError};
 
 /// Gets each config value of a result, with its key and a revision that identifies it.
 pub type ValueVisitor<'a> = dyn FnMut(&ConfigKey, Revision, &mut Bytes) + 'a;
@@ -229,17 +229,38 @@ impl Service {
             return Ok(());
         }
         self.catch_up(caller).await?;
-        let lost = self.raft.read(|view| {
-            let mut remaining = Vec::new();
-            if let ReleaseAction::Create(new) = action {
-                // The older ones go one by one.
-                remaining.push([&new.base[..], std::slice::from_ref(prefix)].concat());
-            } else if let ReleaseAction::Delete(Some(name)) = action {
-                let others = view.releases(namespace, prefix)?.kept.into_iter().filter(|it| it.name != *name);
-                remaining.extend(others.map(|it| it.prefixes));
-            }
-            view.overrides_lost(namespace, prefix, remaining)
-        })?;
+        let remaining = if let ReleaseAction::Create(new) = action {
+            // The older ones go one by one.
+            vec![[&new.base[..], std::slice::from_ref(prefix)].concat()]
+        } else {
+            let stays =
+                |name: &str| matches!(action, ReleaseAction::Delete(Some(deleted)) if deleted != name);
+            let kept = self.raft.read(|view| view.releases(namespace, prefix))?.kept;
+            kept.into_iter().filter(|it| stays(&it.name)).map(|it| it.prefixes).collect()
+        };
+        let prefix = prefix.clone();
+        let change = move |layerings: &mut Layerings| {
+            layerings.retain(|layers, _| layers.last() != Some(&prefix));
+            layerings.extend(remaining.into_iter().map(|layers| (layers, BTreeSet::new())));
+        };
+        self.mark_lost_overrides(namespace, change).await
+    }
+
+    /// The same before history is deleted, which may have the only trace of a key that they override.
+    pub(super) async fn mark_overrides_of_deleted_keys(&self, namespace: &NamespaceName) -> Result<()> {
+        self.mark_lost_overrides(namespace, |_| ()).await
+    }
+
+    async fn mark_lost_overrides(
+        &self,
+        namespace: &NamespaceName,
+        change: impl FnOnce(&mut Layerings) + Send + 'static,
+    ) -> Result<()> {
+        let raft = self.raft.clone();
+        let scanned = namespace.clone();
+        let lost =
+            tokio::task::spawn_blocking(move || raft.read(|view| view.overrides_lost(&scanned, change)));
+        let lost = lost.await.map_err(|_| ServiceError::shutting_down())??;
         for prefix in lost {
             let mark = HistoryCommand::MarkSecret { namespace: namespace.clone(), prefix, is_secret: true };
             self.propose_own(&Propose::new(Command::History(mark), None)).await?;

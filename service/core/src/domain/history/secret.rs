@@ -1,7 +1,7 @@
 //! Secret values: those under a marked prefix, and those that override one in a later layer of a release.
 //!
 //! Only the marks are stored. The overrides are derived when they are read, so they include the keys that were written after the
-//! release, and apply knows nothing of them. An override gets a mark of its own before its releases go.
+//! release, and apply knows nothing of them. An override gets a mark of its own before the release or the history goes that makes it one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -118,22 +118,25 @@ impl<T: Tables> View<'_, T> {
         Ok(all)
     }
 
-    /// Returns the overrides with present or past values that would stop being secret if the releases of a prefix had only these
-    /// layers.
+    /// Returns the namespaces that have a mark.
+    pub fn namespaces_with_secrets(&self) -> Result<Vec<NamespaceName>, Fault> {
+        let rows = record::rows(self.tables(), Table::SecretPrefixes, &KeyRange::all(), usize::MAX)?;
+        rows.iter().map(|(row, _)| KeyReader::new(Table::SecretPrefixes, row).last_namespace()).collect()
+    }
+
+    /// Returns the overrides with present or past values that would stop being secret without the history of deleted keys, and after
+    /// a `change` of the layerings.
     pub fn overrides_lost(
         &self,
         namespace: &NamespaceName,
-        prefix: &str,
-        remaining: impl IntoIterator<Item = Vec<String>>,
+        change: impl FnOnce(&mut Layerings),
     ) -> Result<Vec<String>, Fault> {
         if self.secret_marks(namespace)?.is_empty() {
             return Ok(Vec::new());
         }
         let before = self.layerings(namespace)?;
-        let of_others = before.keys().filter(|layers| layers.last().is_none_or(|last| last != prefix));
-        let after =
-            Layerings::from_iter(of_others.cloned().chain(remaining).map(|layers| (layers, BTreeSet::new())));
-        // A key that was deleted from a base is known only until its history and its last release go.
+        let mut after = before.clone();
+        change(&mut after);
         let kept = self.secrets_by(namespace, &[Table::ConfigHead], || Ok(Box::new(after)))?;
         let mut lost = Vec::new();
         for secret in

@@ -66,7 +66,8 @@ async fn an_override_stays_secret_when_the_key_that_it_replaces_goes() -> Result
     let steps = [
         "put a/kept 1,put a/early 1,put b/early 1,secret add a/,release create a/ b/,put a/late 1,put b/late 1",
         "rm a/early,rm a/late",
-        "release create a/ b/ --keep 1,erase a/early,erase a/late",
+        "erase a/late",
+        "release create a/ b/ --keep 1,erase a/early",
     ];
     for step in steps {
         step.split(',').try_for_each(|line| config(line).map(drop))?;
