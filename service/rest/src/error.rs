@@ -320,7 +320,7 @@ fn describe(rejection: Rejection) -> ApiError {
         .map(|p| p.with_end(end_reason(reason), None)),
         Rejection::SessionExists => ApiError::new(
             Code::SessionExists,
-            "a session with this id already exists with different settings",
+            "a session with this id already exists with different settings, or with another owner",
         ),
         Rejection::TooManySessions { max } => bound("sessions", max),
         Rejection::SessionOwnsTooMuch { max } => bound("claims and ephemeral keys per session", max),

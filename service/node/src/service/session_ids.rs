@@ -4,7 +4,7 @@
 //! show, and which its owner can still call by the chosen id. So every id in the state names one session, whoever reads it.
 
 use holdfast_core::SessionId;
-use holdfast_core::access::{Actor, Subject};
+use holdfast_core::access::Subject;
 use holdfast_core::domain::Level;
 use holdfast_core::limits::ID_BYTES_MAX;
 use sha2::{Digest, Sha256};
@@ -16,9 +16,8 @@ use crate::service::{Caller, Service};
 const LEVEL_OF_SUBSTITUTES: Level = Level(7);
 const MARKER: &str = "by:";
 
-/// Returns the id that stands for the chosen one of a subject, or else of the admin token.
-fn substitute(subject: Option<&Subject>, chosen: &SessionId) -> SessionId {
-    let subject = subject.map_or("admin", Subject::as_str);
+/// Returns the id that stands for a subject's chosen one.
+fn substitute(subject: &Subject, chosen: &SessionId) -> SessionId {
     let digest = Sha256::digest(format!("{subject}\n{chosen}"));
     let mut id = format!("{MARKER}{}:{chosen}", hex(&digest[..8]));
     id.truncate(ID_BYTES_MAX);
@@ -70,27 +69,33 @@ impl Service {
         }
     }
 
+    /// Returns whether an administrator's creation of a session would take over that of another subject.
+    pub(super) fn is_others_session(&self, caller: &Caller, id: &SessionId) -> bool {
+        let requester = caller.requester();
+        let is_foreign = |owner: Subject| Some(&owner) != requester.subject();
+        requester.is_enforced
+            && self.policy().is_admin(requester)
+            && self.raft.read(|view| view.session_owner(id)).is_ok_and(|owner| owner.is_some_and(is_foreign))
+    }
+
     fn look_up_session(&self, caller: &Caller, chosen: &SessionId) -> Lookup {
         let requester = caller.requester();
-        let is_known = self.config.access_mode.is_secure() && requester.actor != Actor::Anonymous;
-        if !is_known || chosen.is_reserved() || self.raft.cluster_level() < LEVEL_OF_SUBSTITUTES {
+        let may_differ = || !chosen.is_reserved() && LEVEL_OF_SUBSTITUTES <= self.raft.cluster_level();
+        let Some(subject) = requester.subject().filter(|_| may_differ()) else {
             return Lookup::Found(chosen.clone());
-        }
-        let subject = requester.subject();
+        };
         let look_up = self.raft.read(|view| {
-            // The sessions of the admin token have no owner.
-            if view.session_owner(chosen)?.as_ref() == subject
-                && (subject.is_some() || view.session(chosen)?.is_some())
-            {
+            if view.session_owner(chosen)?.as_ref() == Some(subject) {
                 return Ok(Lookup::Found(chosen.clone()));
             }
             let substitute = substitute(subject, chosen);
             Ok(if view.session(&substitute)?.is_some() {
                 Lookup::Found(substitute)
-            } else if requester.is_enforced {
+            } else if requester.is_enforced && !self.policy().is_admin(requester) {
                 Lookup::Absent { substitute, is_taken: view.session(chosen)?.is_some() }
             } else {
-                // In permissive mode, a client that has just got its credential goes on with the session that it has.
+                // In permissive mode, a client that has just got its credential goes on with the session that it has. An
+                // administrator can name every session, so a substitute would hide one from it.
                 Lookup::Found(chosen.clone())
             })
         });

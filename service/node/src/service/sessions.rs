@@ -86,6 +86,9 @@ impl Service {
         spec: SessionSpec,
     ) -> Result<Revised<(SessionInfo, bool)>> {
         let id = self.new_session_id(caller, chosen);
+        if self.is_others_session(caller, &id) {
+            return Err(Rejection::SessionExists.into());
+        }
         let created = self.create_session_as(caller, id.clone(), spec.clone()).await;
         let is_taken = |rejection: &Rejection| matches!(rejection, Rejection::Denied(denial) if matches!(**denial, Denial::NotOwner { .. }));
         if !matches!(&created, Err(ServiceError::Rejected(rejection)) if is_taken(rejection)) {

@@ -88,10 +88,11 @@ async fn tenants_with_the_same_session_id_each_have_their_own_session() -> Resul
     billing.fill_session(&second["id"]).await?;
 
     let admin = cluster.admin()?;
-    let own = admin.put_session("worker-1", &holdfast_api::sessions::SessionRequest::default()).await?.value;
-    ensure!(own.claims.is_empty(), "{own:?}");
-    admin.delete_session("worker-1").await?;
-    shop.expect(200, 0, Method::GET, SESSION, Value::Null).await?;
+    let taken = admin.put_session("worker-1", &serde_json::from_value(settings.clone())?).await;
+    ensure!(
+        taken.as_ref().is_err_and(|error| error.code() == Some(holdfast_api::ErrorCode::SessionExists)),
+        "{taken:?}"
+    );
 
     let stored = format!("sessions/{}", second["id"].as_str().context("an id")?);
     shop.expect(403, 0, Method::DELETE, &stored, Value::Null).await?;
