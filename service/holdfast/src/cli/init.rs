@@ -39,7 +39,7 @@ fn host(text: &str) -> Result<String, &'static str> {
     Ok(host)
 }
 
-/// Runs the command. Once `node.yaml` exists, it only replaces a certificate that is due or lacks a host.
+/// Runs the command. In a folder that may be in use, it makes no new secret but a certificate, if that is due or lacks a host.
 pub(super) fn run(InitArgs { dir, hosts }: &InitArgs) -> Result<(), Fatal> {
     if !dir.exists() && dir.to_str().is_some_and(|dir| dir.contains('.') && host(dir).is_ok()) {
         let dir = dir.display();
@@ -52,14 +52,16 @@ pub(super) fn run(InitArgs { dir, hosts }: &InitArgs) -> Result<(), Fatal> {
     }
     let absolute = std::path::absolute(dir).map_err(|error| SecureFiles::at(dir.clone()).failed(&error))?;
     let files = SecureFiles::at(absolute);
-    let is_new = !files.path("node.yaml").exists();
+    let has_settings = files.path("node.yaml").exists();
+    let is_new = !has_settings && !files.path("tls.crt").exists();
     let is_issued = if is_new { files.prepare(hosts) } else { files.renew_only(hosts) }?;
-    if is_new {
+    if !has_settings {
         write_settings(&files, hosts).map_err(|error| files.failed(&error))?;
     }
     let quoted = |name| shell_word(&files.path(name).to_string_lossy());
     let dir = dir.display();
     output::line(&match (is_new, is_issued) {
+        (false, false) if !has_settings => format!("wrote     node.yaml to {dir}, and kept its secrets"),
         (true, _) => format!(
             "ready     {dir} has a CA, a certificate, keys, the admin token, node.yaml and client.env\n\
              next      copy that folder to each host, and start a node there with that host's name:\n            \

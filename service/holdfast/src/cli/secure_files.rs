@@ -94,10 +94,6 @@ impl SecureFiles {
         self.0.parent().map_or(Ok(()), std::fs::create_dir_all)?;
         DirBuilder::new().recursive(true).mode(0o700).create(&self.0)?;
         if !self.ca().try_exists()? {
-            // Running nodes and their clients would not trust another CA.
-            if self.path("tls.crt").try_exists()? {
-                return Err(invalid("it has tls.crt, but not ca.crt"));
-            }
             self.write_pair(
                 "ca",
                 &pki::create_ca("Holdfast CA", Timestamp::now(), CA_LIFETIME).map_err(invalid)?,

@@ -124,8 +124,10 @@ fn init_again_keeps_the_ca_the_keys_and_the_settings_and_adds_a_name() -> Result
     let key = read("tls.key")?;
     fs::write(dir.join("tls.crt"), certificate)?;
     fs::remove_file(dir.join("node.yaml"))?;
+    shell.text(&["init", path, "n6.test"])?;
+    ensure!(dir.join("node.yaml").exists() && !dir.join("admin.token").exists());
     fs::remove_file(dir.join("ca.crt"))?;
-    ensure!(shell.refusal(2, &["init", path, "n5.test"])?.contains("not ca.crt") && read("tls.key")? == key);
+    ensure!(shell.refusal(2, &["init", path, "n5.test"])?.contains("ca.crt") && read("tls.key")? == key);
     Ok(())
 }
 
