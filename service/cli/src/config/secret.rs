@@ -77,12 +77,19 @@ pub(super) async fn list(target: &ClientTarget) -> Result<SecretPrefixes, Fatal>
     Ok(listed.map_err(|error| target.failed("list the secret prefixes", &error))?.value)
 }
 
-/// Gives a prefix the marks of the one whose keys are copied to it.
-pub(super) async fn copy_marks(target: &ClientTarget, from: &str, to: &str) -> Result<(), Fatal> {
+/// Gives the copies below `to` the marks that their sources have below `from`.
+pub(super) async fn copy_marks(
+    target: &ClientTarget,
+    from: &str,
+    to: &str,
+    copies: &[&str],
+) -> Result<(), Fatal> {
     let secrets = list(target).await?;
     let below = secrets.prefixes.iter().filter_map(|mark| mark.strip_prefix(from));
     let names: Vec<_> = if secrets.cover(from) { vec![""] } else { below.collect() };
-    add_marks(target, names.into_iter().map(|name| format!("{to}{name}")).collect()).await
+    // A layer has a secret name for each secret of its base, and overrides few of them.
+    let marks = names.into_iter().map(|name| format!("{to}{name}"));
+    add_marks(target, marks.filter(|mark| copies.iter().any(|key| key.starts_with(mark))).collect()).await
 }
 
 /// Marks prefixes that get secret values, before they are written.

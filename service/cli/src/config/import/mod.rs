@@ -263,7 +263,8 @@ async fn transfer(
         });
     }
     if let Some(origin) = origin.filter(|_| args.include_secrets) {
-        super::secret::copy_marks(target, origin, scope).await?;
+        let copies: Vec<_> = input.items.iter().map(|item| item.key.as_str()).collect();
+        super::secret::copy_marks(target, origin, scope, &copies).await?;
     }
     super::secret::add_marks(target, input.secrets.clone()).await?;
     let writer = ImportWriter {

@@ -87,6 +87,25 @@ async fn a_copy_of_a_secret_that_cannot_be_marked_is_refused() -> Result<()> {
 }
 
 #[tokio::test]
+async fn a_copy_of_a_layer_gets_marks_only_for_its_keys() -> Result<()> {
+    let planted = super::Planted::new(1).await?;
+    let owner = planted.shell(&planted.owner)?;
+    for line in [
+        "put a/x 1",
+        "put a/y 1",
+        "secret add a/",
+        "put b/x 2",
+        "release create a/ b/",
+        "promote b/ c/ --include-secrets",
+    ] {
+        owner.text(&Vec::from_iter(format!("config {line}").split(' ')))?;
+    }
+    let listed = owner.json(&["config", "secret", "list"])?["prefixes"].to_string();
+    assert!(listed.contains("\"c/x\"") && !listed.contains("c/y"), "{listed}");
+    Ok(())
+}
+
+#[tokio::test]
 async fn can_i_and_whoami_say_what_a_request_would_get() -> Result<()> {
     let planted = super::Planted::new(1).await?;
     let viewer = planted.shell(&planted.viewer)?;
