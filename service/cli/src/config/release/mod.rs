@@ -303,7 +303,9 @@ fn request(of: PrefixArg, action: RolloutAction, release: Option<String>) -> Rol
 }
 
 async fn change(target: &ClientTarget, request: &RolloutRequest) -> Result<Release, Fatal> {
-    let release = target.client().change_rollout(&target.namespace, request).await;
+    // A new leader first waits up to 20 s for the consumers' reports.
+    let client = target.session_client(Duration::from_secs(30));
+    let release = client.change_rollout(&target.namespace, request).await;
     Ok(release.map_err(|error| failed(target, "change the rollout", &request.prefix, &error))?.value)
 }
 
