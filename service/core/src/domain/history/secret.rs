@@ -125,16 +125,18 @@ impl<T: Tables> View<'_, T> {
     }
 
     /// Returns the overrides with present or past values that would stop being secret without the history of deleted keys, and after
-    /// a `change` of the layerings.
+    /// a `change` of the layerings. If they would take over half of the free marks, it returns their layers.
     pub fn overrides_lost(
         &self,
         namespace: &NamespaceName,
         change: impl FnOnce(&mut Layerings),
     ) -> Result<Vec<String>, Fault> {
-        if self.secret_marks(namespace)?.is_empty() {
+        let marks = self.secret_marks(namespace)?.len();
+        if marks == 0 {
             return Ok(Vec::new());
         }
         let before = self.layerings(namespace)?;
+        let layers = BTreeSet::from_iter(before.keys().flat_map(|layers| layers[1..].to_vec()));
         let mut after = before.clone();
         change(&mut after);
         let kept = self.secrets_by(namespace, &[Table::ConfigHead], || Ok(Box::new(after)))?;
@@ -148,7 +150,13 @@ impl<T: Tables> View<'_, T> {
                 lost.push(secret);
             }
         }
-        Ok(lost)
+        if lost.len() <= SECRET_PREFIXES_MAX.saturating_sub(marks) / 2 {
+            return Ok(lost);
+        }
+        let layer_of = |secret: &String| {
+            layers.iter().rfind(|layer| secret.starts_with(*layer)).unwrap_or(secret).clone()
+        };
+        Ok(Vec::from_iter(BTreeSet::from_iter(lost.iter().map(layer_of))))
     }
 
     /// Returns the beginnings of the secret names in one of some layers.

@@ -78,6 +78,23 @@ async fn an_override_stays_secret_when_the_key_that_it_replaces_goes() -> Result
 }
 
 #[tokio::test]
+async fn a_layer_with_more_overrides_than_marks_becomes_secret_as_a_whole() -> Result<()> {
+    let cluster = Cluster::start(1).await?;
+    let shell = Shell::at(&cluster.endpoints())?;
+    let scratch = holdfast_tests::harness::Scratch::new()?;
+    let file = scratch.path().join("keys.yaml");
+    std::fs::write(&file, String::from_iter((100..400).map(|number| format!("k{number}: 1\n"))))?;
+    for layer in ["a/", "b/"] {
+        shell.text(&["config", "import", &file.to_string_lossy(), "--prefix", layer])?;
+    }
+    for line in ["secret add a/", "release create a/ b/", "release create b/ --no-base --keep 1"] {
+        shell.text(&Vec::from_iter(format!("config {line}").split(' ')))?;
+    }
+    assert_eq!(shell.json(&["config", "secret", "list"])?["prefixes"], json!(["a/", "b/"]));
+    Ok(())
+}
+
+#[tokio::test]
 async fn a_copy_of_a_secret_that_cannot_be_marked_is_refused() -> Result<()> {
     let planted = super::Planted::new(1).await?;
     let user = planted.shell(&planted.cluster.token_with_role("user", "user", Some("default")).await?)?;
