@@ -97,12 +97,7 @@ impl Service {
     pub async fn erase(&self, caller: &Caller, erase: Erase) -> Result<Revised<Erased>> {
         let command = erase_command(&erase);
         let audited = self.authorize(caller, AccessRequest::Write(&command)).await?;
-        let erased = async {
-            self.catch_up(caller).await?;
-            self.mark_overrides_of_deleted_keys(&erase.namespace).await?;
-            self.erase_for_a_while(caller, erase, false).await
-        };
-        audited.finish(Box::pin(erased).await)
+        audited.finish(Box::pin(self.erase_for_a_while(caller, erase, false)).await)
     }
 
     /// Returns what [`Self::erase`] would, and changes nothing. It needs the same rights.
@@ -151,6 +146,7 @@ impl Service {
             let Success::Erased(value) = value else { return Err(ServiceError::unexpected(&value)) };
             return Ok(Revised { value, revision });
         }
+        self.mark_overrides_of_deleted_keys(&erase.namespace).await?;
         let Revised { value: (versions, _), revision } = self.trim(&trim).await?;
         // A trim does nothing after a change of the retention. The same keys are then read again.
         let again = trim.keys.into_keys().next().filter(|_| versions < part.versions).map(EraseCursor::Key);

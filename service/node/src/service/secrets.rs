@@ -18,6 +18,7 @@ use serde::{Deserialize, Serialize};
 
 use super::read::StateAt;
 use super::request::AccessRequest;
+use super::route::Effect;
 use super::write::Propose;
 use super::{Caller, Query, ReadMode, Result, Revised, Service, ServiceError};
 
@@ -217,18 +218,27 @@ impl Service {
         audited.finish(read.await)
     }
 
-    /// Marks the overrides that only the releases which a command may delete make secret. Its caller needs no right for that, and
-    /// could not remove a mark either.
-    pub(super) async fn keep_overrides_secret(
-        &self,
-        caller: &Caller,
-        command: &ReleaseCommand,
-    ) -> Result<()> {
+    /// Marks, on the leader, the overrides that stay secret only through what a command may delete: releases, or the history of
+    /// a deleted key. Its caller needs no right for that, and could not remove a mark either.
+    pub(super) async fn keep_overrides_secret(&self, command: &HistoryCommand) -> Result<()> {
+        let marks = if let HistoryCommand::Erase(erase) = command {
+            self.marks_for_lost_overrides(&erase.namespace, |_| ()).await?
+        } else if let HistoryCommand::Release(release) = command {
+            self.marks_for_released_overrides(release).await?
+        } else {
+            return Ok(());
+        };
+        for mark in marks {
+            self.propose(&Requester::ANONYMOUS, mark, None, Effect::Idempotent).await?;
+        }
+        Ok(())
+    }
+
+    async fn marks_for_released_overrides(&self, command: &ReleaseCommand) -> Result<Vec<Command>> {
         let ReleaseCommand { namespace, prefix, action } = command;
         if !matches!(action, ReleaseAction::Create(_) | ReleaseAction::Delete(_)) {
-            return Ok(());
+            return Ok(Vec::new());
         }
-        self.catch_up(caller).await?;
         let remaining = if let ReleaseAction::Create(new) = action {
             // The older ones go one by one.
             vec![[&new.base[..], std::slice::from_ref(prefix)].concat()]
@@ -243,29 +253,30 @@ impl Service {
             layerings.retain(|layers, _| layers.last() != Some(&prefix));
             layerings.extend(remaining.into_iter().map(|layers| (layers, BTreeSet::new())));
         };
-        self.mark_lost_overrides(namespace, change).await
+        self.marks_for_lost_overrides(namespace, change).await
     }
 
-    /// The same before history is deleted, which may have the only trace of a key that they override.
+    /// Marks overrides before this node deletes history, which may have the only trace of a key that they override.
     pub(super) async fn mark_overrides_of_deleted_keys(&self, namespace: &NamespaceName) -> Result<()> {
-        self.mark_lost_overrides(namespace, |_| ()).await
+        for mark in self.marks_for_lost_overrides(namespace, |_| ()).await? {
+            self.propose_own(&Propose::new(mark, None)).await?;
+        }
+        Ok(())
     }
 
-    async fn mark_lost_overrides(
+    async fn marks_for_lost_overrides(
         &self,
         namespace: &NamespaceName,
         change: impl FnOnce(&mut Layerings) + Send + 'static,
-    ) -> Result<()> {
+    ) -> Result<Vec<Command>> {
         let raft = self.raft.clone();
         let scanned = namespace.clone();
         let lost =
             tokio::task::spawn_blocking(move || raft.read(|view| view.overrides_lost(&scanned, change)));
         let lost = lost.await.map_err(|_| ServiceError::shutting_down())??;
-        for prefix in lost {
-            let mark = HistoryCommand::MarkSecret { namespace: namespace.clone(), prefix, is_secret: true };
-            self.propose_own(&Propose::new(Command::History(mark), None)).await?;
-        }
-        Ok(())
+        let mark =
+            |prefix| HistoryCommand::MarkSecret { namespace: namespace.clone(), prefix, is_secret: true };
+        Ok(lost.into_iter().map(mark).map(Command::History).collect())
     }
 
     /// Marks a prefix as secret, or removes the mark.

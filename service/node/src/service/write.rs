@@ -44,6 +44,9 @@ impl Propose {
         if let Command::History(HistoryCommand::Release(release)) = &command {
             Box::pin(leader.check_trees(release, self.replay)).await?;
         }
+        if let Command::History(history) = &command {
+            Box::pin(leader.keep_overrides_secret(history)).await?;
+        }
         if !self.one_of.is_empty() {
             Box::pin(leader.select_precondition(command.inner_mut(), &self.one_of)).await?;
         }

@@ -119,7 +119,6 @@ impl Service {
                 };
                 return self.on_leader(caller, &proposal(command)).await;
             }
-            Box::pin(self.keep_overrides_secret(caller, &command)).await?;
             self.on_leader(caller, &plain).await
         };
 
