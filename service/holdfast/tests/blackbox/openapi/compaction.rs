@@ -83,6 +83,16 @@ async fn every_route_rejects_a_compacted_revision() {
 }
 
 #[tokio::test]
+async fn the_history_of_a_namespace_can_be_limited_and_erased() -> anyhow::Result<()> {
+    let cluster = Cluster::start(1).await?;
+    for (route, body) in [("retention", json!({ "versions": 200 })), ("erase", json!({ "prefix": "app/" }))] {
+        let request = raw_request("POST", format!("/v1/namespaces/default/{route}")).json(&body);
+        exchange(cluster.nodes()[0].addresses().api, &request.bytes()).await?.expect(200);
+    }
+    Ok(())
+}
+
+#[tokio::test]
 async fn the_retention_of_the_cluster_can_be_set() -> anyhow::Result<()> {
     let cluster = Cluster::start(1).await?;
     let address = cluster.nodes()[0].addresses().api;

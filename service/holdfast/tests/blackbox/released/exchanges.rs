@@ -39,6 +39,19 @@ pub(super) struct RecordedExchange {
 }
 
 impl RecordedExchange {
+    /// Corrects a wrong answer of the releases, which counted the lock set of a session among its keys.
+    pub(super) fn corrected(mut self) -> Self {
+        let correct = |session: &mut Value| {
+            let has_set = session.get("claims").is_some_and(|claims| claims.to_string().contains("-set-a\""));
+            if let Some(keys) = session.get("keys").and_then(Value::as_u64).filter(|_| has_set) {
+                session["keys"] = (keys - 1).into();
+            }
+        };
+        correct(&mut self.response);
+        self.response.get_mut("items").and_then(Value::as_array_mut).into_iter().flatten().for_each(correct);
+        self
+    }
+
     /// Only a secure mode serves the policy.
     pub(super) fn reads_policy(&self) -> bool {
         self.path.starts_with("/v1/access/")

@@ -29,7 +29,7 @@ impl Fixture {
 
     pub(super) fn exchanges(self) -> Result<Vec<RecordedExchange>> {
         let lines = std::fs::read_to_string(self.file("exchanges.ndjson")?)?;
-        lines.lines().map(|line| Ok(serde_json::from_str(line)?)).collect()
+        lines.lines().map(|line| Ok(serde_json::from_str::<RecordedExchange>(line)?.corrected())).collect()
     }
 
     /// The options of every node that has its data: its key, if it is encrypted.
