@@ -39,12 +39,14 @@ pub(super) struct RecordedExchange {
 }
 
 impl RecordedExchange {
-    /// Corrects a wrong answer of the releases, which counted the lock set of a session among its keys.
+    /// Corrects a wrong answer of the releases, which counted each lock set of a session among its keys.
     pub(super) fn corrected(mut self) -> Self {
         let correct = |session: &mut Value| {
-            let has_set = session.get("claims").is_some_and(|claims| claims.to_string().contains("-set-a\""));
-            if let Some(keys) = session.get("keys").and_then(Value::as_u64).filter(|_| has_set) {
-                session["keys"] = (keys - 1).into();
+            // The first locks of the two recorded sets.
+            let claims = session.get("claims").map(Value::to_string).unwrap_or_default();
+            let sets = ["-set-a\"", "-maintenance\""].iter().filter(|lock| claims.contains(**lock)).count();
+            if let Some(keys) = session.get("keys").and_then(Value::as_u64) {
+                session["keys"] = (keys - sets as u64).into();
             }
         };
         correct(&mut self.response);
