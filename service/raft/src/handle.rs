@@ -157,6 +157,7 @@ fn priority_of(command: &Command) -> ProposalPriority {
         | Command::Compact(_)
         | Command::History(HistoryCommand::Trim(_))
         | Command::SetEncryptionKey { .. }
+        | Command::NoteLease(_)
         | Command::Operate(_)
         | Command::Succession(_)
         | Command::Found { .. } => ProposalPriority::High,

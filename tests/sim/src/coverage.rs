@@ -63,6 +63,7 @@ pub enum Goal {
     ImportZnodes,
     SetEncryptionKey,
     RaiseRevision,
+    NoteLease,
 
     // The rare states begin here.
     SnapshotInstalled,
@@ -197,6 +198,7 @@ pub fn count_command(command: &Command) {
         Command::Operate(OperatingCommand::Retire) => Goal::Retired,
         Command::Operate(OperatingCommand::Resume) => Goal::Resumed,
         Command::Operate(OperatingCommand::Quiet { .. }) => Goal::QuietPeriodEnded,
+        Command::NoteLease(_) => Goal::NoteLease,
         Command::Succession(step) => match step {
             SuccessionCommand::NoteStandby { .. } => Goal::StandbyNoted,
             SuccessionCommand::HandOver(_) => Goal::HandedOver,

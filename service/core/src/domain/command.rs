@@ -134,6 +134,8 @@ pub enum Command {
     },
     /// Names the cluster's successor, or makes the state that of a successor.
     Succession(crate::domain::SuccessionCommand),
+    /// Records a lease, if it is the longest of its day. Only the leader proposes it, and it takes no revision.
+    NoteLease(crate::domain::LeaseRecord),
 }
 
 /// The message of a config write, and the proof of its validation.

@@ -137,6 +137,7 @@ impl<'a, T: Tables> Entry<'_, 'a, T> {
             }
             Command::Operate(command) => self.operate(*command),
             Command::Succession(command) => self.succeed(command),
+            Command::NoteLease(lease) => self.note_lease(lease),
             Command::PutConfig(_)
             | Command::DeleteConfig(_)
             | Command::RollbackConfig(_)

@@ -51,7 +51,8 @@ impl Command {
             Self::As { command, .. } | Self::Annotated { command, .. } | Self::Holding { command, .. } => {
                 command.level()
             }
-            Self::Access(AccessChange::Put(Record { spec: Spec::SuspendedToken(_), .. })) => Level(7),
+            Self::Access(AccessChange::Put(Record { spec: Spec::SuspendedToken(_), .. }))
+            | Self::NoteLease(_) => Level(7),
             Self::Found { .. }
             | Self::Tick
             | Self::CreateNamespace { .. }

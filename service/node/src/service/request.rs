@@ -235,6 +235,7 @@ fn command_action(command: &Command) -> (&'static str, AuditLevel) {
         | Command::Expire(_)
         | Command::Compact(_)
         | Command::SetEncryptionKey { .. }
+        | Command::NoteLease(_)
         | Command::Operate(_)
         | Command::Succession(_)
         | Command::Etcd(EtcdCommand::Advertise { .. } | EtcdCommand::Serve { .. }) => ("maintain", admin),
@@ -347,6 +348,7 @@ fn write_command(f: &mut fmt::Formatter<'_>, command: &Command) -> fmt::Result {
         | Command::Tick
         | Command::Expire(_)
         | Command::SetEncryptionKey { .. }
+        | Command::NoteLease(_)
         | Command::Operate(_)
         | Command::Succession(_)
         | Command::Compact(_) => AccessRequest::Monitor,

@@ -360,6 +360,7 @@ impl Handle {
             // The policy is small and bounded, and a full disk must not prevent a revocation or a key rotation.
             Command::Access(_)
             | Command::SetEncryptionKey { .. }
+            | Command::NoteLease(_)
             | Command::Operate(_)
             | Command::Succession(_) => false,
             Command::History(HistoryCommand::Release(release)) => {

@@ -127,6 +127,7 @@ impl<T: Tables> Check<'_, T> {
             | Command::CreateNamespace { .. }
             | Command::DeleteNamespace { .. }
             | Command::SetEncryptionKey { .. }
+            | Command::NoteLease(_)
             | Command::Operate(_)
             | Command::Succession(_)
             | Command::Access(_) => self.need(&Need::Admin),

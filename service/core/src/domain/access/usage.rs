@@ -174,6 +174,7 @@ impl<T: Tables> View<'_, T> {
             | Command::Lock(LockCommand::Downgrade { .. } | LockCommand::Forfeit { .. })
             | Command::History(_)
             | Command::SetEncryptionKey { .. }
+            | Command::NoteLease(_)
             | Command::Operate(_)
             | Command::Succession(_)
             | Command::Access(_) => Ok(None),

@@ -287,6 +287,7 @@ impl DecodedState {
             Table::Encryption => row.open::<crate::domain::KeyFingerprint>().map(drop)?,
             Table::OperatingState => row.open::<crate::domain::OperatingState>().map(drop)?,
             Table::Succession => row.open::<crate::domain::Succession>().map(drop)?,
+            Table::LongestLease => row.open::<crate::domain::LeaseRecord>().map(drop)?,
             Table::Tree => drop(self.trees.insert(k.last_namespace()?, row.open()?)),
             Table::Znode => drop(self.znodes.insert(key.to_vec(), row.open()?)),
             Table::ZnodeTtl => drop(self.znode_ttls.insert(key.to_vec(), row.open()?)),

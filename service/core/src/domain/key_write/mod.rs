@@ -73,6 +73,7 @@ impl Command {
             | Self::HoldLock { .. }
             | Self::Lock(_)
             | Self::SetEncryptionKey { .. }
+            | Self::NoteLease(_)
             | Self::Operate(_)
             | Self::Succession(_)
             | Self::Access(_) => None,

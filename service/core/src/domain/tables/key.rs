@@ -250,6 +250,10 @@ pub(crate) fn replay_age(sequence: u64) -> Vec<u8> {
     sequence.to_be_bytes().to_vec()
 }
 
+pub(crate) fn day(day: u32) -> Vec<u8> {
+    day.to_be_bytes().to_vec()
+}
+
 pub(crate) fn node(id: NodeId) -> Vec<u8> {
     id.as_u64().to_be_bytes().to_vec()
 }

@@ -82,6 +82,7 @@ const fn lifecycle(table: Table) -> RowLifecycle {
         | Table::RolloutOptions
         | Table::EtcdNamespace
         | Table::ZnodeTtl
+        | Table::LongestLease
         | Table::Compacted => RowLifecycle::Changes,
         Table::Holder
         | Table::Queue

@@ -133,11 +133,13 @@ pub enum Table {
     EtcdNamespace = 0x3d,
     /// (namespace, parent, name) → the lifetime of a znode that has a TTL.
     ZnodeTtl = 0x3e,
+    /// Day → the longest lease of that day.
+    LongestLease = 0x3f,
 }
 
 impl Table {
     /// All tables, in the order of their numbers.
-    pub const ALL: [Self; 62] = [
+    pub const ALL: [Self; 63] = [
         Self::Meta,
         Self::Namespace,
         Self::Session,
@@ -200,6 +202,7 @@ impl Table {
         Self::RolloutOptions,
         Self::EtcdNamespace,
         Self::ZnodeTtl,
+        Self::LongestLease,
     ];
 
     /// The table's number on disk.

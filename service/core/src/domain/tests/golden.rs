@@ -199,6 +199,7 @@ const fn command_name(command: &Command) -> &'static str {
         | Command::Lock(_)
         | Command::History(_)
         | Command::SetEncryptionKey { .. }
+        | Command::NoteLease(_)
         | Command::Operate(_)
         | Command::Succession(_)
         | Command::Holding { .. }

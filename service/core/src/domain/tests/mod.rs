@@ -16,6 +16,7 @@ mod golden_level_4;
 mod history;
 mod holds;
 mod invariants;
+mod lease_record;
 mod levels;
 mod locks;
 mod namespaces;

@@ -9,8 +9,8 @@ use crate::domain::{
     SuccessionCommand, Successor, TakeOver,
 };
 use crate::domain::{
-    Erase, HistoryCommand, KeyFingerprint, KeySpan, LockCommand, Maintenance, OperatingCommand, Retention,
-    Trim,
+    Erase, HistoryCommand, KeyFingerprint, KeySpan, LeaseRecord, LockCommand, Maintenance, OperatingCommand,
+    Retention, Trim,
 };
 use std::ops::Range;
 
@@ -92,6 +92,7 @@ generators! {
     Command::Operate(_) => 1, Generator::operate;
     Command::Holding { .. } => 8, Generator::acquire_holding;
     Command::Succession(_) => 2, Generator::succeed;
+    Command::NoteLease(_) => 3, |g| Command::NoteLease(LeaseRecord { day: [0, 1, 30, 31, 62][g.random.index(5)], lease_ms: g.random.below(9), name: "job".to_owned() });
 }
 
 /// Like [`history`](super::history), with every command.
@@ -235,6 +236,7 @@ impl Generator {
                 | Command::Compact(_)
                 | Command::Access(_)
                 | Command::SetEncryptionKey { .. }
+                | Command::NoteLease(_)
                 | Command::Operate(_)
                 | Command::Succession(_)
                 | Command::History(HistoryCommand::Trim(_) | HistoryCommand::Convert { .. })

@@ -354,6 +354,7 @@ impl Model {
             | Command::Lock(_)
             | Command::History(_)
             | Command::SetEncryptionKey { .. }
+            | Command::NoteLease(_)
             | Command::Operate(_)
             | Command::Succession(_)
             | Command::SetSchema(_) => {
