@@ -1,27 +1,20 @@
 //! Restores the path of a request that passed a proxy which decodes `%2F`.
 //!
-//! The router needs the name of a lock or election in one segment. Such a proxy splits it into several.
+//! The router needs the name of a lock or election in one segment. Such a proxy splits it into several, and may merge
+//! slashes too. Only the header says what the name was, so without it the request matches no route.
 
 use holdfast_api::header;
 use http::{Request, Uri};
 use percent_encoding::percent_decode_str;
 
-/// The segments that can follow the name of a lock or election in a route.
-const SUBRESOURCES: [&str; 5] = ["claims", "candidates", "events", "force-release", "value"];
-
-/// Gives a request the path that its client sent, as far as that is certain.
+/// Gives a request the path that its client sent.
 ///
 /// A `Holdfast-Path` header that names another path stays in the request, which is then rejected.
 pub(crate) fn restore<B>(request: &mut Request<B>) {
     let arrived = request.uri().path();
-    let path = match request.headers().get(header::PATH) {
-        Some(sent) => {
-            let is_same = |sent: &&str| !sent.contains(['?', '#']) && simplified(sent) == simplified(arrived);
-            sent.to_str().ok().filter(is_same).map(str::to_owned)
-        }
-        None => with_name_joined(arrived),
-    };
-    let Some(mut target) = path else { return };
+    let is_same = |sent: &&str| !sent.contains(['?', '#']) && simplified(sent) == simplified(arrived);
+    let sent = request.headers().get(header::PATH).and_then(|sent| sent.to_str().ok());
+    let Some(mut target) = sent.filter(is_same).map(str::to_owned) else { return };
     if let Some(query) = request.uri().query() {
         target = format!("{target}?{query}");
     }
@@ -38,30 +31,14 @@ fn simplified(path: &str) -> Vec<u8> {
     bytes
 }
 
-/// Encodes the slashes in the name of a lock or election, if it has any.
-///
-/// The name ends before the first subresource, so a path that matches a route is never changed, and a name that contains a
-/// subresource is not guessed at.
-fn with_name_joined(path: &str) -> Option<String> {
-    let (namespace, rest) = path.strip_prefix("/v1/namespaces/")?.split_once('/')?;
-    let (kind, rest) =
-        rest.split_once('/').filter(|(kind, _)| matches!(*kind, "locks" | "holds" | "elections"))?;
-    let segments: Vec<&str> = rest.split('/').collect();
-    let length = 1 + segments[1..].iter().take_while(|segment| !SUBRESOURCES.contains(segment)).count();
-    if length == 1 || segments.contains(&"") {
-        return None;
-    }
-    Some(format!("/v1/namespaces/{namespace}/{kind}/{}", rest.replacen('/', "%2F", length - 1)))
-}
-
 /// Describes a path that matches no route, with the likely cause.
 pub(crate) fn no_route(path: &str) -> String {
     let advice = if path.contains("//") {
         "; the path has an empty segment"
     } else if path.len() > 1 && path.ends_with('/') {
         "; the path ends with a slash, or its last name is empty"
-    } else if path.contains("/locks/") || path.contains("/elections/") {
-        "; encode each / in the name of a lock or election as %2F, and check that no proxy decodes it"
+    } else if ["/locks/", "/holds/", "/elections/"].iter().any(|kind| path.contains(kind)) {
+        "; encode each / in the name of a lock or election as %2F; if a proxy decodes it, also send the path in Holdfast-Path"
     } else {
         ""
     };
@@ -85,20 +62,8 @@ mod tests {
     }
 
     #[test]
-    fn a_name_extends_to_the_first_subresource() {
-        for (arrived, expected) in [
-            ("locks/a/b?consistency=stale", "locks/a%2Fb?consistency=stale"),
-            ("locks/a/b/c/claims/d", "locks/a%2Fb%2Fc/claims/d"),
-            ("locks/claims/b/events", "locks/claims%2Fb/events"),
-            ("locks/a%2Fb/c/force-release", "locks/a%2Fb%2Fc/force-release"),
-            ("elections/a/b/value", "elections/a%2Fb/value"),
-            ("elections/a/b/candidates/events", "elections/a%2Fb/candidates/events"),
-        ] {
-            assert_eq!(restored(arrived, None).0, expected);
-        }
-        for unchanged in
-            ["locks/a", "locks/a/claims/b", "locks/a/events/claims/b", "locks/a/b/", "locks//a", "config/a/b"]
-        {
+    fn a_name_is_not_guessed_without_the_header() {
+        for unchanged in ["locks/a", "locks/a/b", "locks/a/b/claims", "elections/a/b/value", "config/a/b"] {
             assert_eq!(restored(unchanged, None).0, unchanged);
         }
     }
