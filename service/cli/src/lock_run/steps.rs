@@ -6,7 +6,9 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Args;
+use holdfast_api::claims::EndReason;
 use holdfast_api::client::{BootClock, ClientError, LeaseClock};
+use holdfast_api::query::ReadQuery;
 use holdfast_api::sessions::LiveState;
 use holdfast_api::terminal::printable;
 use holdfast_api::{ErrorCode, duration};
@@ -22,6 +24,8 @@ use crate::lock_run::{
 use crate::output;
 use crate::target::ClientTarget;
 
+const UNKNOWN_SESSION: &str = "the cluster does not know its session";
+
 /// Returns the help text that follows the flags.
 pub(crate) fn notes(examples: &str) -> String {
     format!(
@@ -29,7 +33,7 @@ pub(crate) fn notes(examples: &str) -> String {
 Exit codes of acquire, renew and release:
   2    invalid command line
   120  not acquired within --wait
-  121  not renewed, because the lock was lost or released
+  121  the lock was lost, or for renew, released
   122  the cluster is unreachable or has no quorum
   123  permission denied
   125  any other error
@@ -162,12 +166,50 @@ async fn send_keepalive(handle: &LockHandle, target: &ClientTarget) -> Result<u8
     confirm(target, &text)
 }
 
-/// Ends the session of the lock, whether or not it still exists.
+/// Ends the session of the lock, and fails if the lock was lost before.
 pub(crate) async fn end(HandleArgs { handle }: HandleArgs, target: &ClientTarget) -> ExitCode {
-    exit_code(match target.session_client(REQUEST_TIMEOUT).delete_session(&handle.session).await {
-        Ok(_) => confirm(target, &format!("the lock with token {} is released", handle.token)),
-        Err(error) => Err(failed(target, "release", &handle, &error)),
-    })
+    exit_code(Box::pin(end_session(&handle, target)).await)
+}
+
+async fn end_session(handle: &LockHandle, target: &ClientTarget) -> Result<u8, RunError> {
+    let client = target.session_client(REQUEST_TIMEOUT);
+    // The work has finished, so a lock that is held now was held for all of it.
+    let loss = match client.get_session(&handle.session, &ReadQuery::default()).await {
+        Ok(session) => {
+            let is_held = session.value.claims.iter().any(|claim| claim.fencing_token == Some(handle.token));
+            Ok((!is_held).then_some("it was released by another client"))
+        }
+        Err(ClientError::Problem(problem)) if problem.code() == ErrorCode::SessionExpired => {
+            Ok(match problem.reason {
+                Some(EndReason::Released) => None,
+                Some(EndReason::Forced) => Some("its session was ended by another client"),
+                Some(EndReason::DeletedUnseen) => Some(UNKNOWN_SESSION),
+                Some(EndReason::Expired | EndReason::TimedOut | EndReason::LeftQueue) | None => {
+                    Some("its TTL ran out")
+                }
+            })
+        }
+        Err(error) if error.code() == Some(ErrorCode::SessionNotFound) => Ok(Some(UNKNOWN_SESSION)),
+        // An overloaded node still admits the release.
+        Err(error) if error.code() == Some(ErrorCode::Overloaded) => Err(error),
+        Err(error) => return Err(failed(target, "release", handle, &error)),
+    };
+    // After a forced release, this opens the lock.
+    client
+        .delete_session(&handle.session)
+        .await
+        .map_err(|error| failed(target, "release", handle, &error))?;
+    match loss.map_err(|error| failed(target, "check", handle, &error))? {
+        None => confirm(target, &format!("the lock with token {} is released", handle.token)),
+        Some(why) => Err(RunError::new(
+            RunExit::Lost,
+            format!(
+                "lost the lock with token {} before its release: {why}\n  next:  check whether another job ran at the \
+                 same time; a longer --ttl, or `holdfast lock renew` between the steps, keeps the lock",
+                handle.token
+            ),
+        )),
+    }
 }
 
 fn confirm(target: &ClientTarget, text: &str) -> Result<u8, RunError> {
