@@ -72,6 +72,11 @@ class Console(BrowserTest):
         self.assert_accessible()
         form = self.page.url
         self.press("Force release")
+        self.shows("#holders", "may still be working")
+        self.follow("Open now")
+        self.page.get_by_label("The holder is dead").check()
+        self.page.get_by_label("Reason").fill("it is dead")
+        self.press("Force release")
         self.shows("#holders", "next")
         self.shows("#timeline", "force-released")
         self.assertEqual(self.context.request.post(form, form={"reason": "again"}).status, 409)

@@ -156,6 +156,11 @@ pub struct ForceReleaseRequest {
     pub fencing_token: u64,
     /// Reason for the forced release, recorded in the server log.
     pub reason: String,
+    /// Opens the lock without waiting for its holder, who must be known to be dead. It also ends the wait after an earlier
+    /// forced release of this token.
+    // It is always sent, because a node that does not wait for the holder then refuses the request.
+    #[serde(default)]
+    pub now: bool,
 }
 
 /// The claim that a forced release ended, or whose hold it lifted. For a maintenance hold, both ids are `c-maintenance`.
@@ -170,6 +175,9 @@ pub struct ForceReleaseView {
     pub fencing_token: u64,
     /// Revision of the release.
     pub revision: u64,
+    /// Time after which the lock opens at the latest, in milliseconds. Absent with `now`, and below cluster level 7.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub opens_in_ms: Option<u64>,
 }
 
 /// The minimum hold time of a held lock.

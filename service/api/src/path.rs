@@ -86,6 +86,12 @@ pub fn keepalive(id: &str) -> String {
     format!("{}/keepalive", session(id))
 }
 
+/// `/v1/sessions/{id}/force-end`
+#[must_use]
+pub fn force_end(id: &str) -> String {
+    format!("{}/force-end", session(id))
+}
+
 /// `/v1/sessions/{id}/events`
 #[must_use]
 pub fn session_events(id: &str) -> String {

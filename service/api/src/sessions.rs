@@ -103,6 +103,27 @@ pub struct KeepaliveView {
     pub claims: Vec<ClaimRef>,
 }
 
+/// Request to end the session of another client.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
+#[serde(deny_unknown_fields)]
+pub struct ForceEndRequest {
+    /// Opens its locks without waiting for its client, who must be known to be dead. It also ends the waits after earlier
+    /// forced releases.
+    #[serde(default)]
+    pub now: bool,
+}
+
+/// A session that was ended by force.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
+#[non_exhaustive]
+pub struct ForceEndView {
+    /// Time for which its locks wait for its client at most, in milliseconds. Absent with `now`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub opens_in_ms: Option<u64>,
+}
+
 /// The most sessions of a [`KeepalivesRequest`].
 pub const KEEPALIVES_MAX: usize = 256;
 

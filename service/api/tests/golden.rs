@@ -303,12 +303,13 @@ fn locks_match_the_golden_files() {
     let items = vec![EtcdLockView { name: text("jobs/nightly"), holder, queue }];
     check("etcd_lock_list", &EtcdLockList { items, revision: 812, next_cursor: None });
     let reason = text("the holder hangs");
-    check("force_release_request", &ForceReleaseRequest { fencing_token: 812, reason });
+    check("force_release_request", &ForceReleaseRequest { fencing_token: 812, reason, now: false });
     let released = ForceReleaseView {
         claim: text("worker-1"),
         session: text("c-812"),
         fencing_token: 812,
         revision: 813,
+        opens_in_ms: Some(15_000),
     };
     check("force_release", &released);
     let reason = Some(text("database upgrade"));
@@ -837,7 +838,11 @@ fn requests_reject_unknown_fields() {
     }
     refuses::<SessionRequest>(&SessionRequest::default());
     refuses::<ClaimRequest>(&ClaimRequest::default());
-    refuses::<ForceReleaseRequest>(&ForceReleaseRequest { fencing_token: 1, reason: text("why") });
+    refuses::<ForceReleaseRequest>(&ForceReleaseRequest {
+        fencing_token: 1,
+        reason: text("why"),
+        now: false,
+    });
     refuses::<BootstrapRequest>(&BootstrapRequest { node_id: N1, cluster_id: None });
     refuses::<PromoteRequest>(&PromoteRequest { expected_membership_log_id: text("1-0-1") });
     refuses::<TransferRequest>(&TransferRequest { to: None });

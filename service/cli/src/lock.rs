@@ -141,8 +141,8 @@ enum Command {
     Renew(HandleArgs),
     /// Release a lock from `lock acquire`
     ///
-    /// Also succeeds if the lock was already released or lost, and never affects a later
-    /// holder. To check that the lock was held to the end, run `lock renew` first.
+    /// Exits with 121 if the lock was lost before, because another job may have run meanwhile.
+    /// Releasing twice succeeds, and never affects a later holder.
     #[command(
         verbatim_doc_comment,
         after_long_help = steps::notes("  . ./lock.env && holdfast lock release \"$HOLDFAST_LOCK_HANDLE\"")
@@ -164,8 +164,8 @@ enum Command {
     Hold(HoldArgs),
     /// Release a lock without its holder's consent, or lift its hold
     ///
-    /// The holder may believe that it still holds the lock until its next request. Only
-    /// resources that check the fencing token are protected from it.
+    /// The claim ends at once. The holder learns of that only at its next keepalive, so the lock
+    /// stays closed until the holder releases it, or its TTL has passed. Its lock delay follows.
     ///
     /// Requires an admin token if the nodes are configured with one. In a secure cluster, the
     /// role owner is enough.
@@ -173,7 +173,8 @@ enum Command {
         verbatim_doc_comment,
         after_help = "Examples:
   holdfast lock get jobs/nightly
-  holdfast lock force-release jobs/nightly --token 42 --reason 'worker 7 was decommissioned'
+  holdfast lock force-release jobs/nightly --token 42 --reason 'the job hangs'
+  holdfast lock force-release jobs/nightly --token 42 --now --reason 'worker 7 was decommissioned'
   holdfast lock force-release jobs/nightly --reason 'the upgrade is done'"
     )]
     ForceRelease {
@@ -187,6 +188,10 @@ enum Command {
         /// Reason to record with the release
         #[arg(short = 'm', long, value_name = "TEXT")]
         reason: String,
+        /// Do not wait for the holder, which is known to be dead. If it is alive, the lock gets two
+        /// holders. This also ends the wait after an earlier forced release of that token
+        #[arg(long)]
+        now: bool,
     },
 }
 
@@ -201,7 +206,9 @@ pub async fn run(args: LockArgs, target: &ClientTarget) -> Result<ExitCode, Fata
         Command::List { prefix, etcd: true } => list_etcd(target, prefix).await?,
         Command::Get { name } => output::result(target.output, &status(target, &name).await?, show)?,
         Command::Hold(args) => lock_admin::hold(args, target).await?,
-        Command::ForceRelease { name, token, reason } => force_release(target, &name, token, reason).await?,
+        Command::ForceRelease { name, token, reason, now } => {
+            force_release(target, &name, token, reason, now).await?
+        }
     }
     Ok(ExitCode::SUCCESS)
 }

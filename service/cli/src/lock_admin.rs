@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use clap::Args;
+use holdfast_api::client::ClientError;
 use holdfast_api::duration;
 use holdfast_api::holds::{LockStatus, MaintenanceRequest};
 use holdfast_api::locks::ForceReleaseRequest;
@@ -110,9 +111,34 @@ fn token_of_hold(LockStatus { lock, hold, .. }: &LockStatus) -> Result<u64, Fata
     token.filter(|token| lock.holders.iter().all(|holder| holder.fencing_token != *token)).ok_or_else(|| {
         let why = match lock.holders.first() {
             Some(holder) => format!("is held; to release its holder, add --token {}", holder.fencing_token),
+            None if lock.delay_remaining_ms.is_some() => {
+                "waits for a holder that has lost it; --now needs that holder's --token".to_owned()
+            }
             None => "has no hold, and no holder to name with --token".to_owned(),
         };
         Fatal::new(ExitReason::Usage, format!("lock {} {why}", lock.name))
+    })
+}
+
+/// Converts the error of a command that has the flag `--now`.
+pub(crate) fn failed_to_force(target: &ClientTarget, what: &str, error: &ClientError) -> Fatal {
+    if !error.is_unsupported() {
+        return target.failed(what, error);
+    }
+    let reason = format!(
+        "cannot {what}: the node is too old to keep a lock closed for its holder\n  next:  upgrade the cluster, or \
+         if the holder is known to be dead, add --now"
+    );
+    Fatal::new(target.failed(what, error).exit, reason)
+}
+
+/// Returns a further line that says how long a forced release waits for the holder at most, or nothing if it does not.
+pub(crate) fn opening(subject: &str, opens_in_ms: Option<u64>) -> String {
+    opens_in_ms.filter(|ms| *ms > 0).map_or_else(String::new, |ms| {
+        format!(
+            "\n{subject} in {} at the latest, and sooner if the holder notices; if it is dead, repeat this with --now",
+            duration::brief(ms)
+        )
     })
 }
 
@@ -121,23 +147,26 @@ pub(crate) async fn force_release(
     name: &str,
     token: Option<u64>,
     reason: String,
+    now: bool,
 ) -> Result<(), Fatal> {
     let lifts_only = token.is_none();
     let token = match token {
         Some(token) => token,
         None => token_of_hold(&status(target, name).await?)?,
     };
-    let request = ForceReleaseRequest { fencing_token: token, reason };
+    // A hold has no holder to wait for.
+    let request = ForceReleaseRequest { fencing_token: token, reason, now: now || lifts_only };
     let released = target.client().force_release(&target.namespace, name, &request).await;
     let what = format!("force-release lock {name} (token {token}) in namespace {}", target.namespace);
-    let released = released.map_err(|error| target.failed(&what, &error))?.value;
+    let released = released.map_err(|error| failed_to_force(target, &what, &error))?.value;
     output::result(target.output, &released, |released| {
         let result = match released.session.as_str() {
             "c-maintenance" => format!("the maintenance hold of {name} is lifted"),
             _ if lifts_only => format!("the minimum hold of {name} is lifted"),
             session => format!("session {session} no longer holds {name}"),
         };
-        output::line(&format!("{result}: token {token} released at revision {}", released.revision))
+        let opening = opening("the lock opens", released.opens_in_ms);
+        output::line(&format!("{result}: token {token} released at revision {}{opening}", released.revision))
     })?;
     // The release has succeeded, whether or not this read does.
     let after = target.client().get_lock_status(&target.namespace, name, &ReadQuery::default()).await;

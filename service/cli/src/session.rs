@@ -1,13 +1,13 @@
 //! `holdfast session`: lists sessions, shows their claims, and ends them.
 
 use clap::{Args, Subcommand};
-use holdfast_api::client::ClientError;
 use holdfast_api::query::ReadQuery;
-use holdfast_api::sessions::{ClaimRef, LiveState, SessionList, SessionView};
+use holdfast_api::sessions::{ClaimRef, ForceEndRequest, LiveState, SessionList, SessionView};
 use holdfast_api::terminal::printable;
 use holdfast_api::{ErrorCode, duration};
 use holdfast_runtime::exit::Fatal;
 
+use crate::lock_admin::{failed_to_force, opening};
 use crate::target::ClientTarget;
 use crate::{output, pages};
 
@@ -45,9 +45,9 @@ enum Command {
     },
     /// End a session and release everything it owns
     ///
-    /// Its locks are released, its queued claims are withdrawn and its ephemeral keys are
-    /// deleted. The client may believe that it still holds its locks until its next request.
-    /// Only resources that check fencing tokens are protected from it. Its lock delay applies.
+    /// Its claims end and its ephemeral keys are deleted. The client learns of that only at its
+    /// next keepalive, so its locks stay closed until it releases them, or its TTL has passed.
+    /// Its lock delay follows.
     ///
     /// If the session is not active, prints a warning and exits with 0.
     #[command(
@@ -59,6 +59,10 @@ enum Command {
         /// Session ID
         #[arg(value_name = "ID")]
         id: String,
+        /// Do not wait for the client, which is known to be dead. If it is alive, its locks get two
+        /// holders. This also ends the wait after an earlier `session end` or forced release
+        #[arg(long)]
+        now: bool,
     },
 }
 
@@ -67,7 +71,7 @@ pub async fn run(args: SessionArgs, target: &ClientTarget) -> Result<(), Fatal> 
     match args.command {
         Command::List { prefix } => list(target, prefix).await,
         Command::Get { id } => get(target, &id).await,
-        Command::End { id } => end(target, &id).await,
+        Command::End { id, now } => end(target, &id, now).await,
     }
 }
 
@@ -132,33 +136,38 @@ fn show(session: &SessionView) -> Result<(), Fatal> {
     output::table(&["NAMESPACE", "KIND", "NAME", "STATE", "TOKEN", "CLAIM"], &rows)
 }
 
-/// The holder does not know of this, so it counts as a loss.
-async fn delete(target: &ClientTarget, id: &str, has_lock_delay: bool) -> Result<(), ClientError> {
-    if has_lock_delay {
-        return target.client().delete_session_as_lost(id).await.map(drop);
-    }
-    target.client().delete_session(id).await.map(drop)
-}
-
-async fn end(target: &ClientTarget, id: &str) -> Result<(), Fatal> {
-    let failed = |error| target.failed(&format!("end session {id}"), &error);
-    // The delete has the same response whether or not the session was active.
-    let session = target.client().get_session(id, &ReadQuery::default()).await;
-    let has_lock_delay = session.as_ref().is_ok_and(|session| session.value.lock_delay_ms != 0);
-    let inactive = match session {
+async fn end(target: &ClientTarget, id: &str, now: bool) -> Result<(), Fatal> {
+    let failed = |error| failed_to_force(target, &format!("end session {id}"), &error);
+    // The end has the same response whether or not the session was active.
+    let inactive = match target.client().get_session(id, &ReadQuery::default()).await {
         Ok(_) => None,
         Err(error) if error.code() == Some(ErrorCode::SessionNotFound) => Some("does not exist"),
         Err(error) if error.code() == Some(ErrorCode::SessionExpired) => Some("is not active"),
         Err(error) => return Err(failed(error)),
     };
     // Sent in either case: it also keeps a delayed request from creating the session.
-    delete(target, id, has_lock_delay).await.map_err(failed)?;
-    let Some(state) = inactive else {
-        return output::done(target.output, &format!("session {id} ended; everything it owned was released"));
+    let opens_in_ms = if now {
+        target.client().delete_session_as_lost(id).await.map_err(failed)?;
+        None
+    } else {
+        target
+            .client()
+            .force_end_session(id, &ForceEndRequest::default())
+            .await
+            .map_err(failed)?
+            .value
+            .opens_in_ms
     };
+    let opening = opening("its locks open", opens_in_ms);
+    let Some(state) = inactive else {
+        return output::done(
+            target.output,
+            &format!("session {id} ended; everything it owned was released{opening}"),
+        );
+    };
+    let effect = if now { "no lock waits for it any longer" } else { "nothing was released" };
     output::warning(&format!(
-        "session {id} {state}; nothing was released\n  next:  `holdfast session list` shows the IDs of the \
-         active sessions"
+        "session {id} {state}; {effect}{opening}\n  next:  `holdfast session list` shows the IDs of the active sessions"
     ));
     Ok(())
 }

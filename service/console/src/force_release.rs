@@ -25,6 +25,8 @@ struct ReleaseForm {
     lock: Link,
     claim: Option<ClaimRow>,
     hold: Option<HoldRow>,
+    /// Whether the claim has ended already, and the lock waits for its holder.
+    is_revoked: bool,
     needs_admin_token: bool,
 }
 
@@ -34,14 +36,21 @@ fn needs_admin_token(context: &Context) -> bool {
 }
 
 pub(crate) async fn confirm(Extension(context): WithContext) -> Result<Screen> {
+    let lock = selected_lock(&context)?;
     let LockRow { link, holders, hold, .. } =
-        LockRow::new(&context.read(InspectLock(selected_lock(&context)?, PAGE_ROWS)).await?);
+        LockRow::new(&context.read(InspectLock(lock.clone(), PAGE_ROWS)).await?);
+    let is_revoked = context
+        .service
+        .known_revocations(&lock)
+        .iter()
+        .any(|token| token.to_string() == context.get("token"));
     let claim = holders.into_iter().find(|holder| holder.token == context.get("token"));
     let hold = hold.filter(|hold| hold.view.token.to_string() == context.get("token"));
-    if claim.is_none() && hold.is_none() {
+    if claim.is_none() && hold.is_none() && !is_revoked {
         return Err(Rejection::TokenMismatch { held: Vec::new() }.into());
     }
-    let form = ReleaseForm { lock: link, claim, hold, needs_admin_token: needs_admin_token(&context) };
+    let form =
+        ReleaseForm { lock: link, claim, hold, is_revoked, needs_admin_token: needs_admin_token(&context) };
     Ok(Screen::new("Force release", &form))
 }
 
@@ -61,6 +70,7 @@ pub(crate) async fn execute(Extension(context): WithContext, headers: HeaderMap)
     if reason.is_empty() {
         return Err(ConsoleError::invalid("Give a reason for the log."));
     }
-    Box::pin(admin.force_release(FencingToken::of_grant(context.revision("token")?), reason, None)).await?;
+    let token = FencingToken::of_grant(context.revision("token")?);
+    Box::pin(admin.force_release(token, reason, !context.get("now").is_empty(), None)).await?;
     Ok(Redirect::to(&lock_link(&lock).href))
 }

@@ -217,6 +217,8 @@ struct LockPage {
     /// The value that the leader of an election has published.
     published: String,
     may_release: bool,
+    /// The tokens of the holders for which it waits after a forced release.
+    revoked: Vec<Link>,
     spans: Vec<Span>,
     window: String,
     events: Vec<EventRow>,
@@ -230,6 +232,7 @@ pub(crate) async fn show(Extension(context): WithContext) -> Result<Screen> {
     let (spans, window_ms) = timeline::spans(&events, &details.info.state);
     let published =
         details.info.published.as_ref().map(|published| String::from_utf8_lossy(&published.value));
+    let revoked = context.service.known_revocations(&lock);
     let page = LockPage {
         lock: LockRow::new(&details),
         list_href: context.url("locks", &[("show", if is_election { "elections" } else { "" })]),
@@ -237,6 +240,12 @@ pub(crate) async fn show(Extension(context): WithContext) -> Result<Screen> {
         published: published.unwrap_or_default().into_owned(),
         // The REST API has no forced release of an election either.
         may_release: !is_election && context.may(Need::lock(Verb::Break, &lock)).await,
+        revoked: revoked
+            .iter()
+            .take(PAGE_ROWS)
+            .map(|token| token.to_string())
+            .map(|token| Link::new(&token, lock_url("force-release", &lock, &token), false))
+            .collect(),
         spans,
         window: duration(window_ms),
         events: events.iter().filter_map(EventRow::new).collect(),

@@ -21,6 +21,7 @@ use tokio::sync::{Semaphore, SemaphorePermit, mpsc, watch};
 use tokio::time::Instant;
 
 use crate::metrics::ActivityMetrics;
+use crate::revoking::Revoking;
 use crate::service::{Service, ServiceError};
 use crate::waits::Waits;
 use crate::watch::{Feed, TreeFeed};
@@ -64,6 +65,7 @@ struct Inner {
     shared: Semaphore,
     current: Mutex<Current>,
     followed: watch::Sender<Followed>,
+    revoking: Revoking,
 }
 
 #[derive(Default)]
@@ -142,6 +144,7 @@ impl Default for Leases {
                 shared: Semaphore::new(SHARED_RENEWALS_MAX),
                 current: Mutex::default(),
                 followed,
+                revoking: Revoking::default(),
             }),
         }
     }
@@ -157,6 +160,10 @@ impl Leases {
     pub(crate) async fn admit_shared(&self, sessions: usize) -> Option<SemaphorePermit<'_>> {
         let turn = self.inner.shared.acquire_many(u32::try_from(sessions).ok()?);
         tokio::time::timeout(SHARED_TIMEOUT, turn).await.ok()?.ok()
+    }
+
+    pub(crate) fn revoking(&self) -> &Revoking {
+        &self.inner.revoking
     }
 
     fn current(&self) -> MutexGuard<'_, Current> {
@@ -295,6 +302,7 @@ impl Leases {
         may_wait_for_disk: bool,
     ) -> Result<Option<Renewed>, ServiceError> {
         let handle = &leader.raft;
+        let revoked = self.revoking().pending();
         loop {
             // The count is read before the renewal is tried, so an expiry that settles in between still ends the wait below.
             let mut followed = self.inner.followed.subscribe();
@@ -314,16 +322,17 @@ impl Leases {
             let renewal = self.current().deadlines.renew(session, received_at_ms);
             match renewal {
                 Renewal::Renewed { ttl_ms } => {
-                    let (claims, revision) = if is_current || claims.iter().all(|claim| claim.token.is_some())
-                    {
-                        (claims, revision)
-                    } else if !may_wait_for_disk {
-                        return Ok(None);
-                    } else {
-                        // A client that knows of its grant would take a queued claim for a lost lock.
-                        handle.confirm_leadership().await?;
-                        leader.read_owned(requester, session, renewable).await?
-                    };
+                    let (mut claims, revision) =
+                        if is_current || claims.iter().all(|claim| claim.token.is_some()) {
+                            (claims, revision)
+                        } else if !may_wait_for_disk {
+                            return Ok(None);
+                        } else {
+                            // A client that knows of its grant would take a queued claim for a lost lock.
+                            handle.confirm_leadership().await?;
+                            leader.read_owned(requester, session, renewable).await?
+                        };
+                    claims.retain(|claim| !revoked.iter().any(|revoked| revoked.ends(session, claim)));
                     let remaining_ms = self.remaining_ms(session).unwrap_or(0);
                     return Ok(Some(Renewed { ttl_ms, remaining_ms, claims, revision }));
                 }
@@ -587,10 +596,9 @@ pub(crate) struct OpenWait {
 
 impl OpenWait {
     /// Renews the session that the waiting claim made: the waiting request shows that its client is alive.
-    pub(crate) fn renew(&self, session: &SessionId) {
-        let now_ms = self.leases.now_ms();
+    pub(crate) fn renew(&self, session: &SessionId, received_at_ms: u64) {
         // A session that is expiring or gone is not saved by a wait.
-        let _: Renewal = self.leases.current().deadlines.renew(session, now_ms);
+        let _: Renewal = self.leases.current().deadlines.renew(session, received_at_ms);
     }
 }
 

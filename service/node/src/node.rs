@@ -542,6 +542,7 @@ fn start_member_tasks(service: &Arc<Service>, loops: &mut JoinSet<()>) {
     let signaller = Arc::clone(service);
     loops.spawn(async move { signaller.signal_leader_changes().await });
     loops.spawn(service.waits.clone().close_expired());
+    loops.spawn(Arc::clone(service).withdraw_unconfirmed());
     loops.spawn(service.leases.clone().expire(handle.clone()));
     loops.spawn(Arc::clone(service).compact_periodically());
     loops.spawn(Arc::clone(service).convert_history());

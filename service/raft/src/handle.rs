@@ -145,7 +145,13 @@ fn priority_of(command: &Command) -> ProposalPriority {
         Command::Access(_) => ProposalPriority::High,
         Command::EndSession { .. }
         | Command::Lock(
-            LockCommand::Forfeit { .. } | LockCommand::Downgrade { .. } | LockCommand::Close(_),
+            LockCommand::Forfeit { .. }
+            | LockCommand::Downgrade { .. }
+            | LockCommand::Close(_)
+            | LockCommand::Revoke { .. }
+            | LockCommand::RevokeSession { .. }
+            | LockCommand::Confirm { .. }
+            | LockCommand::Withdraw { .. },
         )
         | Command::Tree(TreeCommand { action: TreeAction::Resume { .. }, .. })
         | Command::Etcd(EtcdCommand::RevokeLease { .. })
@@ -175,7 +181,7 @@ fn priority_of(command: &Command) -> ProposalPriority {
         | Command::SetSchema(_)
         | Command::Tree(_)
         | Command::HoldLock { .. }
-        | Command::Lock(LockCommand::Acquire { .. })
+        | Command::Lock(LockCommand::Acquire { .. } | LockCommand::AcquireProvisionally { .. })
         | Command::History(_)
         | Command::Etcd(_)
         | Command::Proclaim(_) => ProposalPriority::Normal,

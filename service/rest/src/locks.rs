@@ -140,17 +140,18 @@ pub(crate) async fn force_release(
     let (context, body) = Context::without_query(request)?;
     let lock = lock_ref(ContestKind::Lock, namespace, lock)?;
     let admin = app.service.lock_admin(&context.caller, lock.clone()).await?;
-    let (ForceReleaseRequest { fencing_token, reason }, sent) = request::json(&context, body).await?;
+    let (ForceReleaseRequest { fencing_token, reason, now }, sent) = request::json(&context, body).await?;
     let reason = short_text("/reason", reason, limits::REASON_BYTES_MAX)?;
     let token = FencingToken::of_grant(Revision::new(fencing_token));
     let replay = context.replay_key(lock.namespace.as_str(), &sent)?;
-    let released = admin.force_release(token, reason, replay).await?;
-    let ForceReleased { claim, session, revision } = released.value;
+    let released = admin.force_release(token, reason, now, replay).await?;
+    let (ForceReleased { claim, session, revision }, opens_in_ms) = released.value;
     let view = ForceReleaseView {
         claim: claim.into(),
         session: session.into(),
         fencing_token,
         revision: revision.as_u64(),
+        opens_in_ms,
     };
     Ok(respond::json(StatusCode::OK, &view, released.revision))
 }

@@ -71,6 +71,7 @@ pub(crate) fn routes() -> Vec<(String, MethodRouter<Arc<App>>)> {
         at("/v1/sessions", get(sessions::list).post(sessions::post)),
         at("/v1/sessions/{session}", put(sessions::put).get(sessions::get).delete(sessions::delete)),
         at("/v1/sessions/{session}/keepalive", post(sessions::keepalive)),
+        at("/v1/sessions/{session}/force-end", post(sessions::force_end)),
         at(holdfast_api::path::KEEPALIVES, post(sessions::keepalives)),
         at("/v1/sessions/{session}/events", get(watch::session)),
         at(&format!("{namespace}/locks"), get(locks::list)),

@@ -8,8 +8,8 @@ use axum::extract::{Path, Request, State};
 use axum::response::Response;
 use holdfast_api::query::EndSessionQuery;
 use holdfast_api::sessions::{
-    ClaimRef as ClaimRefView, KEEPALIVES_MAX, KeepaliveView, KeepalivesRequest, KeepalivesView, LiveState,
-    SessionList, SessionRequest, SessionView,
+    ClaimRef as ClaimRefView, ForceEndRequest, ForceEndView, KEEPALIVES_MAX, KeepaliveView,
+    KeepalivesRequest, KeepalivesView, LiveState, SessionList, SessionRequest, SessionView,
 };
 use holdfast_api::{ErrorCode, path};
 use holdfast_core::domain::{ClaimView, SessionSpec};
@@ -226,4 +226,28 @@ pub(crate) async fn delete(
     } else {
         app.service.end_session(&context.caller, id).await?
     }))
+}
+
+/// `POST /v1/sessions/{id}/force-end`: ends the session of another client.
+pub(crate) async fn force_end(
+    State(app): State<Arc<App>>,
+    Path(id): Path<String>,
+    request: Request,
+) -> Result<Response, ApiError> {
+    let (context, body) = Context::without_query(request)?;
+    let id = named(&app, &context, id).await?;
+    let (ForceEndRequest { now }, _) = request::json(&context, body).await?;
+    let mut view = ForceEndView::default();
+    let revision = if now {
+        Box::pin(app.service.forfeit_session(&context.caller, id)).await?
+    } else if id.owns_only_keys() {
+        let why = "the locks of etcd and ZooKeeper clients are keys, which pass on at once; if the client is known to \
+                   be dead, use --now (the field `now`)";
+        return Err(invalid_field("/now", why));
+    } else {
+        let revoked = Box::pin(app.service.revoke_session(&context.caller, id)).await?;
+        view.opens_in_ms = Some(revoked.value);
+        revoked.revision
+    };
+    Ok(respond::json(StatusCode::OK, &view, revision))
 }

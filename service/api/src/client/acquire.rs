@@ -107,6 +107,16 @@ impl AcquireCall {
     }
 
     pub(super) fn call(&self, wait: Duration, is_last: bool) -> Call {
+        self.call_holding(wait, is_last, self.holding.as_ref().map(Holding::claims))
+    }
+
+    /// Returns a call that only checks whether the users behind this wait close a cycle. The next call replaces its list.
+    fn probe(&self) -> Option<Call> {
+        let claims = self.holding.as_ref()?.with_dependents()?;
+        Some(self.call_holding(CALL_WAIT_MIN, false, Some(claims)))
+    }
+
+    fn call_holding(&self, wait: Duration, is_last: bool, holding: Option<Vec<String>>) -> Call {
         let mut body = self.body.clone();
         if !wait.is_zero() {
             body["wait_ms"] = millis(wait).into();
@@ -114,7 +124,7 @@ impl AcquireCall {
         if !is_last {
             body["keep_waiting"] = true.into();
         }
-        if let Some(claims) = self.holding.as_ref().and_then(Holding::claims) {
+        if let Some(claims) = holding {
             body["holding"] = claims.into();
         }
         let query = self.release.as_ref().map(|claim| format!("?release={claim}")).unwrap_or_default();
@@ -130,9 +140,13 @@ impl Client {
         let mut wait = if acquire.on_queued.is_some() { Duration::ZERO } else { acquire.first_wait() };
         let mut may_exist = false;
         let mut credential_deadline = None;
+        let mut may_probe = false;
         loop {
-            let is_last = wait == acquire.wait.left;
-            match client.send(acquire.call(wait, is_last)).await {
+            let probe = if may_probe && !acquire.wait.is_over() { acquire.probe() } else { None };
+            may_probe = probe.is_none();
+            let is_last = probe.is_none() && wait == acquire.wait.left;
+            let call = probe.unwrap_or_else(|| acquire.call(wait, is_last));
+            match client.send(call).await {
                 Ok(reply) if reply.wire.status == 202 && !is_last => {
                     may_exist = true;
                     credential_deadline = None;

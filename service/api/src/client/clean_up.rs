@@ -58,7 +58,8 @@ impl CleanUp {
 
     /// Handles the error of the request that creates it: unless that had no effect, it must not stay, or be created later.
     pub(super) async fn settle(&mut self, error: &ClientError) {
-        if error.applied() == Applied::No {
+        // A grant that was revoked before the client saw it keeps its lock closed until the release.
+        if error.applied() == Applied::No && !error.is_forced() {
             self.disarm();
         } else {
             self.delete_briefly().await;

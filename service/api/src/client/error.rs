@@ -172,7 +172,7 @@ impl ClientError {
         }
     }
 
-    /// Returns whether the node rejected the call because its version lacks the route or a query parameter.
+    /// Returns whether the node rejected the call because its version lacks the route or a parameter.
     #[must_use]
     pub fn is_unsupported(&self) -> bool {
         let Self::Problem(problem) = self else { return false };
@@ -180,9 +180,15 @@ impl ClientError {
         let detail = &problem.detail;
         // No code identifies an unknown parameter, so these are the texts that nodes send.
         let is_unknown_parameter = (detail.starts_with("query: ") && detail.contains("unknown field"))
+            || detail.contains("unknown field `now`")
             || detail.starts_with("this request takes no query parameters");
         matches!(code, ErrorCode::RouteNotFound | ErrorCode::MethodNotAllowed)
             || (code == ErrorCode::InvalidField && is_unknown_parameter)
+    }
+
+    /// Returns whether it says that the claim or the session was ended by force.
+    pub(crate) fn is_forced(&self) -> bool {
+        matches!(self, Self::Problem(problem) if problem.reason == Some(crate::claims::EndReason::Forced))
     }
 
     /// Returns whether the call was not applied and may succeed later unchanged.

@@ -37,6 +37,8 @@ pub struct LockGuard {
     clean_up: CleanUp,
     /// The task that gives the lock up at the end of its maximum hold.
     timer: Option<JoinHandle<()>>,
+    /// The task that releases the claim after a forced release, for which its lock waits.
+    acknowledger: JoinHandle<()>,
     turn: Option<SessionTurn>,
     /// Makes the client's guarded writes name the cluster of the grant.
     record: Option<GrantRecord>,
@@ -63,16 +65,28 @@ impl LeaseOwner {
     }
 }
 
+fn acknowledge_revocation(client: &Client, lease: &Arc<Lease>, claim: &Arc<WatchedClaim>) -> JoinHandle<()> {
+    let client = client.clone();
+    let lease = Arc::clone(lease);
+    let claim = Arc::clone(claim);
+    tokio::spawn(async move {
+        lease.revoked(&claim).await;
+        drop(CleanUp::new(&client, claim.path.path(), OnDrop::Delete));
+    })
+}
+
 impl LockGuard {
     pub(super) fn new(client: &Client, claim: WatchedClaim, owner: LeaseOwner) -> Self {
         let on_drop = match &owner {
             LeaseOwner::Own { .. } | LeaseOwner::Started(_) => OnDrop::Delete,
             LeaseOwner::Given(session) => OnDrop::DeleteIn(session.clone()),
         };
+        let claim = Arc::new(claim);
         let mut guard = Self {
+            acknowledger: acknowledge_revocation(client, owner.lease(), &claim),
             client: client.clone(),
             clean_up: CleanUp::new(client, claim.path.path(), on_drop),
-            claim: Arc::new(claim),
+            claim,
             owner,
             timer: None,
             turn: None,
@@ -202,6 +216,12 @@ impl LockGuard {
         }
     }
 
+    /// After a forced release, keeps the lock closed until this guard is released or dropped, for at most the TTL. By default,
+    /// the client releases the lock as soon as it reports the loss.
+    pub fn keep_closed_until_released(&self) {
+        self.acknowledger.abort();
+    }
+
     /// Turns an exclusive lock into a shared one, with no writer in between. The fencing token stays. Finish all writes
     /// before this call, whatever its result.
     ///
@@ -282,6 +302,7 @@ impl LockGuard {
 
 impl Drop for LockGuard {
     fn drop(&mut self) {
+        self.acknowledger.abort();
         if self.is_detached {
             return;
         }

@@ -52,6 +52,8 @@ struct LeaseState {
     /// The send time of the request that renewed it last.
     renewed_at: LeaseTime,
     end: Option<Lost>,
+    /// Whether the server has reported that the session was ended by force.
+    is_forced: bool,
     /// The claims that the latest acknowledged keepalive listed, and its send time.
     listed: Option<ClaimList>,
 }
@@ -73,8 +75,13 @@ pub(crate) struct Lease {
 impl Lease {
     /// Creates a lease that was granted or renewed by a request sent at `sent_at`.
     pub(crate) fn new(clock: Arc<dyn LeaseClock>, ttl: Duration, sent_at: LeaseTime) -> Self {
-        let state =
-            LeaseState { expires_at: sent_at + usable(ttl), renewed_at: sent_at, end: None, listed: None };
+        let state = LeaseState {
+            expires_at: sent_at + usable(ttl),
+            renewed_at: sent_at,
+            end: None,
+            is_forced: false,
+            listed: None,
+        };
         Self { clock, ttl, state: watch::Sender::new(state) }
     }
 
@@ -108,6 +115,22 @@ impl Lease {
             expire_if_due(state, self.clock.now());
             state.end.get_or_insert(reason);
         });
+    }
+
+    /// Ends the lease, because the server has reported the end of the session.
+    pub(crate) fn end_with_session(&self, is_forced: bool) {
+        self.state.send_modify(|state| {
+            expire_if_due(state, self.clock.now());
+            state.end.get_or_insert(Lost::SessionEnded);
+            state.is_forced |= is_forced;
+        });
+    }
+
+    /// Resolves when the server has reported that a claim was taken away, and never after any other loss.
+    pub(crate) async fn revoked(&self, claim: &WatchedClaim) {
+        let mut changes = self.state.subscribe();
+        // The lease owns the sender.
+        drop(changes.wait_for(|state| state.is_forced || claim.ended(state).is_some()).await);
     }
 
     /// Returns the remaining time, or zero if the lease has ended.

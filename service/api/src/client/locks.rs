@@ -2,13 +2,15 @@
 //! [`LockGuard`](crate::client::LockGuard) instead, which track leases.
 
 use reqwest::Method;
+use serde_json::json;
 
 use crate::{
+    ErrorCode,
     client::{Answer, Call, Client, ClientError, hedge::Hedge, read_json, transport::CallResponse},
     locks::{EtcdLockList, ForceReleaseRequest, ForceReleaseView, LockList, LockView},
     path,
     query::{ListQuery, ReadQuery},
-    sessions::{KeepaliveView, SessionList, SessionRequest, SessionView},
+    sessions::{ForceEndRequest, ForceEndView, KeepaliveView, SessionList, SessionRequest, SessionView},
 };
 
 impl Client {
@@ -88,6 +90,18 @@ impl Client {
         self.empty(Call::by_id(Method::DELETE, path::session(id) + "?lost=true")).await
     }
 
+    /// Ends the session of another client. Its locks stay closed for its TTL, or until that client releases them.
+    ///
+    /// # Errors
+    /// `not-caught-up` below cluster level 7, or any other [`ClientError`].
+    pub async fn force_end_session(
+        &self,
+        id: &str,
+        request: &ForceEndRequest,
+    ) -> Result<Answer<ForceEndView>, ClientError> {
+        self.json(Call::by_id(Method::POST, path::force_end(id)).with_json(request)).await
+    }
+
     /// Returns the state of a lock.
     ///
     /// # Errors
@@ -125,16 +139,27 @@ impl Client {
         self.json(Call::get(path::etcd_locks(namespace) + &query.to_query_string())).await
     }
 
-    /// Force-releases the claim that holds the lock with the given fencing token.
+    /// Force-releases the claim that holds the lock with the given fencing token. The lock stays closed for the holder's TTL,
+    /// or until the holder releases it.
     ///
     /// # Errors
-    /// `token-mismatch`, or any other [`ClientError`].
+    /// `token-mismatch`, `not-caught-up` below cluster level 7, or any other [`ClientError`].
     pub async fn force_release(
         &self,
         namespace: &str,
         lock: &str,
         request: &ForceReleaseRequest,
     ) -> Result<Answer<ForceReleaseView>, ClientError> {
-        self.json(Call::keyed(Method::POST, path::force_release(namespace, lock)).with_json(request)).await
+        let call = || Call::keyed(Method::POST, path::force_release(namespace, lock));
+        match Box::pin(self.json(call().with_json(request))).await {
+            // A node of the previous release lacks the field, and always opens the lock at once.
+            Err(error)
+                if request.now && error.code() == Some(ErrorCode::InvalidField) && error.is_unsupported() =>
+            {
+                let body = json!({ "fencing_token": request.fencing_token, "reason": request.reason });
+                Box::pin(self.json(call().with_json(&body))).await
+            }
+            result => result,
+        }
     }
 }

@@ -231,6 +231,12 @@ impl LockRequest {
                     clean_up.disarm();
                     return Ok(acquired);
                 }
+                // Its first claim has ended unseen. Deleting the session also opens a lock that was forced.
+                Err(error)
+                    if !is_last && self.claim.is_none() && error.code() == Some(ErrorCode::ClaimEnded) =>
+                {
+                    drop(clean_up)
+                }
                 Err(error) if is_last || self.claim.is_some() || !has_session_ended(&error) => {
                     return Err(error);
                 }

@@ -45,7 +45,6 @@ pub struct SessionBuilder {
     name: Option<String>,
     labels: BTreeMap<String, String>,
     lock_delay: Duration,
-    is_independent: bool,
 }
 
 /// A session that a background task keeps alive.
@@ -76,7 +75,6 @@ impl Client {
             name: None,
             labels: BTreeMap::new(),
             lock_delay: Duration::ZERO,
-            is_independent: false,
         }
     }
 }
@@ -107,10 +105,8 @@ impl SessionBuilder {
         self
     }
 
-    /// Declares that the tasks that share the session are independent: each keeps its own guards, and none waits for another
-    /// while it holds one. The check for deadlocks then tells them apart, and reports no cycle that only the sessions have.
-    pub const fn independent(mut self) -> Self {
-        self.is_independent = true;
+    /// Has no effect: the check for deadlocks always tells apart the tasks that share a session.
+    pub const fn independent(self) -> Self {
         self
     }
 
@@ -167,7 +163,7 @@ impl SessionBuilder {
         reply: &CallResponse,
         wait: Wait,
     ) -> Result<Session, ClientError> {
-        let Self { client, ttl, lock_delay, is_independent, .. } = self;
+        let Self { client, ttl, lock_delay, .. } = self;
         let ttl = Duration::from_millis(millis(ttl));
         let handle = if reply.is_fresh() {
             KeepaliveHandle::start(&client, &id, ttl, reply.sent_at)
@@ -175,13 +171,7 @@ impl SessionBuilder {
             KeepaliveHandle::start_by_keepalive(&client, &id, ttl, wait).await?.0
         };
         Ok(Session {
-            inner: Arc::new(SessionInner {
-                client,
-                id,
-                handle,
-                lock_delay,
-                users: SessionUsers::new(is_independent),
-            }),
+            inner: Arc::new(SessionInner { client, id, handle, lock_delay, users: SessionUsers::default() }),
         })
     }
 }
@@ -452,7 +442,7 @@ pub(super) async fn keep_alive_once(
         }
         Err(error) => {
             if matches!(error.code(), Some(ErrorCode::SessionNotFound | ErrorCode::SessionExpired)) {
-                lease.end(Lost::SessionEnded);
+                lease.end_with_session(error.is_forced());
             }
             Err(error)
         }

@@ -142,7 +142,7 @@ impl TestNode {
         }
         for holder in holders {
             let reason = "revoked by a test".to_owned();
-            let request = ForceReleaseRequest { fencing_token: holder.fencing_token, reason };
+            let request = ForceReleaseRequest { fencing_token: holder.fencing_token, reason, now: true };
             match client.force_release(namespace, lock, &request).await {
                 // A holder may release the lock in the meantime.
                 Err(error) if error.code() != Some(ErrorCode::TokenMismatch) => return Err(error.into()),

@@ -1,7 +1,7 @@
 //! The tasks that share a session take turns at a lock, first come, first served.
 //!
-//! The server takes a session for one thread of control, and rejects a claim that would wait behind the same session. If the tasks
-//! are independent, a wait tells it instead which claims depend on that wait.
+//! The server takes a session for one thread of control, and rejects a claim that would wait behind the same session. So a
+//! wait tells it which claims depend on that wait.
 
 use std::{
     collections::HashSet,
@@ -26,11 +26,13 @@ const RETRY_PERIOD: Duration = Duration::from_millis(500);
 /// The most claims that the field `holding` can name.
 const HOLDING_MAX: usize = 64;
 
+/// A task, or the thread of a `block_on`.
+type Caller = Result<tokio::task::Id, ThreadId>;
+
 /// The tasks that hold or wait for a lock of one session, in the order of their arrival.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub(super) struct SessionUsers {
     list: watch::Sender<Vec<SessionUser>>,
-    are_independent: bool,
 }
 
 #[derive(Debug)]
@@ -38,8 +40,7 @@ struct SessionUser {
     id: u128,
     /// One lock, or those of a set.
     targets: Vec<LockTarget>,
-    /// The task, or the thread of a `block_on`.
-    caller: Result<tokio::task::Id, ThreadId>,
+    caller: Caller,
     is_exclusive: bool,
     /// Whether a response has shown its claim in the queue.
     is_queued: Arc<AtomicBool>,
@@ -72,16 +73,22 @@ pub(super) struct Holding {
 }
 
 impl Holding {
-    /// Returns their ids as of now, or `None` if the wait keeps all claims. It also names the claims in its way: the server then
-    /// does not queue it, so that their holders can pass it.
-    pub(super) fn claims(&self) -> Option<Vec<String>> {
-        if !self.users.are_independent {
-            return None;
-        }
+    /// Returns the ids of the caller's own claims, and of those in its way: the server then does not queue it, so that their
+    /// holders can pass it.
+    pub(super) fn claims(&self) -> Vec<String> {
+        let users = self.users.list.borrow();
+        let Some(own) = users.iter().find(|user| user.id == self.id) else { return Vec::new() };
+        named(&users, own, &HashSet::from([own.caller]))
+    }
+
+    /// Returns those ids and the claims of the users behind the wait, if that makes more. Such a user can give up at any time, so
+    /// the server must not keep this list.
+    pub(super) fn with_dependents(&self) -> Option<Vec<String>> {
         let users = self.users.list.borrow();
         let own = users.iter().find(|user| user.id == self.id)?;
         let (holders, waiters): (Vec<_>, Vec<_>) = users.iter().partition(|user| user.is_held());
         let mut callers = HashSet::from([own.caller]);
+        let own_claims = named(&users, own, &callers).len();
         loop {
             let known = callers.len();
             let kept = holders.iter().filter(|holder| callers.contains(&holder.caller));
@@ -96,19 +103,20 @@ impl Holding {
                 break;
             }
         }
-        let is_in_the_way =
-            |holder: &SessionUser| holder.targets.iter().any(|target| own.targets.contains(target));
-        let named = holders.iter().filter(|holder| callers.contains(&holder.caller) || is_in_the_way(holder));
-        let claims: Vec<_> = named.filter_map(|holder| holder.held_claim.clone()).collect();
-        (claims.len() <= HOLDING_MAX).then_some(claims)
+        Some(named(&users, own, &callers)).filter(|claims| claims.len() > own_claims)
     }
 }
 
-impl SessionUsers {
-    pub(super) fn new(are_independent: bool) -> Self {
-        Self { list: watch::Sender::default(), are_independent }
-    }
+/// Returns the claims in the way of a wait, and then those of these callers. A list that is cut can only miss a deadlock.
+fn named(users: &[SessionUser], own: &SessionUser, callers: &HashSet<Caller>) -> Vec<String> {
+    let (in_the_way, others): (Vec<_>, Vec<_>) =
+        users.iter().partition(|user| user.targets.iter().any(|target| own.targets.contains(target)));
+    let named =
+        in_the_way.into_iter().chain(others.into_iter().filter(|user| callers.contains(&user.caller)));
+    named.filter_map(|user| user.held_claim.clone()).take(HOLDING_MAX).collect()
+}
 
+impl SessionUsers {
     pub(super) fn join(&self, targets: Vec<LockTarget>, is_exclusive: bool) -> SessionTurn {
         let id = rand::random();
         let caller = tokio::task::try_id().ok_or_else(|| std::thread::current().id());

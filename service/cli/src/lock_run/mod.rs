@@ -77,7 +77,7 @@ pub struct RunArgs {
     name: String,
     /// Session TTL, from 1s to 1h. If this process dies, the next holder waits up to this long,
     /// plus --lock-delay
-    #[arg(long, value_name = "TIME", default_value = "15s", value_parser = duration::parse)]
+    #[arg(long, value_name = "TIME", default_value = "20s", value_parser = duration::parse)]
     ttl: Duration,
     /// How long to wait in the queue: a duration such as 500ms, 30s or 10m, 0 to try once, or
     /// `forever`. The wait also outlasts an outage of the cluster
@@ -354,6 +354,8 @@ fn notify(text: &str) {
 async fn execute(run: &LockRun<'_>) -> Result<u8, RunError> {
     let mut signals = catch_signals()?;
     let (session, guard) = Box::pin(acquire::acquire(run, &mut signals)).await?;
+    // The command must be dead before the next holder begins.
+    guard.keep_closed_until_released();
     let held = LockHolder { run, guard: &guard, session: session.id(), granted_ms: boot_ms() };
     let end = Box::pin(held.run_command(&mut signals)).await;
     let outcome = if matches!(end, RunOutcome::Forced { lost: None, .. }) && held.is_overdue() {

@@ -125,7 +125,7 @@ impl Timing {
     }
 
     /// The interval between keepalives. The command is stopped well before the lease ends, so a fifth of the TTL would leave
-    /// it only 6 s of an outage by default. This leaves 8 s, which covers a rolling restart behind a default nginx.
+    /// it less than 10 s of an outage by default. This leaves 12 s, which outlasts the 11 s for which nginx avoids failed nodes.
     pub(super) fn renewal_interval(self) -> Duration {
         (self.ttl() / 15).max(Duration::from_secs(1))
     }

@@ -66,7 +66,7 @@ pub enum Command {
     CancelWait(WaitRef),
     /// Releases a held claim, or takes a queued one out of its queue.
     Release { claim: ClaimRef },
-    /// Ends the holder's claim with this token, and lifts the hold with it; lock delay applies.
+    /// Ends the holder's claim with this token, and lifts the hold or the revocation with it; lock delay applies.
     ForceRelease {
         lock: LockRef,
         /// The token of the claim to end.

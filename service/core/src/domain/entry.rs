@@ -111,7 +111,7 @@ impl<'a, T: Tables> Entry<'_, 'a, T> {
             Command::CreateNamespace { name } => self.create_namespace(name),
             Command::DeleteNamespace { name } => self.delete_namespace(name),
             Command::CreateSession { id, spec } => self.create_session(id, spec),
-            Command::EndSession { id } => self.end_session(id, EndReason::Released),
+            Command::EndSession { id } => self.leave_session(id, EndReason::Released),
             Command::Lock(command) => self.lock_command(command, holding),
             Command::Acquire(acquire) => self.acquire(acquire, holding),
             Command::CancelWait(wait) => self.cancel_wait(wait),

@@ -6,7 +6,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::access::{AccessChange, Record, Spec};
-use crate::domain::{Command, Fault};
+use crate::domain::{Command, Fault, LockCommand};
 
 /// A cluster level. A node that meets data of a higher level than it supports stops before it decodes that data.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -52,7 +52,14 @@ impl Command {
                 command.level()
             }
             Self::Access(AccessChange::Put(Record { spec: Spec::SuspendedToken(_), .. }))
-            | Self::NoteLease(_) => Level(7),
+            | Self::NoteLease(_)
+            | Self::Lock(
+                LockCommand::Revoke { .. }
+                | LockCommand::RevokeSession { .. }
+                | LockCommand::Confirm { .. }
+                | LockCommand::Withdraw { .. }
+                | LockCommand::AcquireProvisionally { .. },
+            ) => Level(7),
             Self::Found { .. }
             | Self::Tick
             | Self::CreateNamespace { .. }

@@ -197,6 +197,10 @@ pub enum Success {
     Import { import: Revision, more: bool },
     /// The lock is closed for maintenance, since the time `now`.
     Closed { hold: Box<Hold>, now: LogTime },
+    /// Like [`Self::ForceReleased`], and the lock opens after this time at the latest.
+    Revoked { claim: ClaimRef, session: SessionId, revision: Revision, opens_in_ms: u64 },
+    /// The session is ended, and its locks wait for its client for at most this time.
+    SessionRevoked { opens_in_ms: u64 },
 }
 
 /// The result of one operation of a transaction.

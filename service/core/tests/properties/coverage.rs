@@ -69,6 +69,8 @@ fn name_of_success(success: &Success) -> &'static str {
         | Success::Znodes(_)
         | Success::Import { .. }
         | Success::Closed { .. }
+        | Success::Revoked { .. }
+        | Success::SessionRevoked { .. }
         | Success::Done => "level 3",
     }
 }

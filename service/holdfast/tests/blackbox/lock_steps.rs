@@ -49,16 +49,19 @@ async fn a_lock_is_held_between_steps_until_it_is_released_or_lost() -> Result<(
     shell.text(&["lock", "force-release", "job", "--token", &token, "--reason", "test"])?;
     ensure!(shell.refusal(121, &["lock", "renew", &first])?.contains("released by another client"));
 
+    shell.refusal(120, &["lock", "acquire", "job", "--wait", "0"])?;
+    ensure!(shell.refusal(121, &["lock", "release", &first])?.contains("released by another client"));
+
     // Nothing renews a lock between steps.
     let (expired, _) = acquire(&shell, &["--ttl", "1s", "--wait", "0"])?;
     let (last, _) = acquire(&shell, &[])?;
     ensure!(shell.refusal(121, &["lock", "renew", &expired])?.contains("TTL ran out"));
 
-    for handle in [&first, &first, &expired] {
-        shell.text(&["lock", "release", handle])?;
-    }
+    ensure!(shell.refusal(121, &["lock", "release", &expired])?.contains("TTL ran out"));
     shell.text(&["lock", "renew", &last])?;
-    shell.text(&["lock", "release", &last])?;
+    for _ in 0..2 {
+        shell.text(&["lock", "release", &last])?;
+    }
     shell.refusal(121, &["lock", "renew", &last])?;
 
     // A lock whose handle cannot be printed is released.

@@ -1,22 +1,18 @@
-//! Locks, lock sets and elections: releases, the published value, and reads. `acquire` has the rest.
+//! Locks, lock sets and elections: releases, the published value, and reads. `acquire` and `force` have the rest.
 
 use holdfast_api::holds::HoldView;
-use holdfast_core::access::{Need, Requester, Resource, Verb};
+use holdfast_core::access::Resource;
 use holdfast_core::domain::{
     ClaimRef, ClaimState, Command, ElectionValueView, LockCommand, LockRef, LockSetState, LockView, Page,
-    Proclaim, Rejection, ReplayKey, Success,
+    Proclaim, Rejection, ReplayKey,
 };
-use holdfast_core::{ClaimId, FencingToken, LockName, NamespaceName, Revision, SessionId, limits};
+use holdfast_core::{ClaimId, LockName, NamespaceName, Revision, limits};
 use serde::{Deserialize, Serialize};
 
-use crate::audit;
-use crate::auth::Identity;
-use crate::service::forward::{Lane, Operation};
 use crate::service::read::StateAt;
 use crate::service::request::AccessRequest;
-use crate::service::route::Effect;
 use crate::service::write::Propose;
-use crate::service::{Caller, PageRequest, Query, Result, Revised, Service, ServiceError};
+use crate::service::{Caller, PageRequest, Query, Result, Service};
 
 /// Waiters shown with one lock.
 pub(super) const QUEUE_SHOWN_MAX: usize = limits::PAGE_ROWS_MAX;
@@ -38,18 +34,6 @@ impl Service {
         Ok(self.write(caller, Propose::new(command, None)).await?.revision)
     }
 
-    /// Checks the right to break a lock on the leader, and returns the requester that apply checks.
-    pub(super) fn lock_breaker(
-        &self,
-        identity: &Identity,
-        requester: &Requester,
-        lock: &LockRef,
-    ) -> Result<Requester> {
-        self.check_privilege(identity, requester, Need::lock(Verb::Break, lock))?;
-        // The right is enforced in mode `permissive` too.
-        Ok(Requester { is_enforced: requester.principal().is_some(), actor: requester.actor.clone() })
-    }
-
     /// Publishes the value of an election's leader.
     pub async fn proclaim(
         &self,
@@ -58,90 +42,6 @@ impl Service {
         replay: Option<ReplayKey>,
     ) -> Result<Revision> {
         Ok(self.write(caller, Propose::new(Command::Proclaim(proclaim), replay)).await?.revision)
-    }
-
-    /// Checks that the caller may administer a lock, so that a front end can do that before it reads a request body.
-    ///
-    /// # Errors
-    /// The caller has neither the admin token nor the right `break`.
-    pub async fn lock_admin<'a>(&'a self, caller: &'a Caller, lock: LockRef) -> Result<LockAdmin<'a>> {
-        self.require(caller, force_release_request(&lock)).await?;
-        Ok(LockAdmin { service: self, caller, lock })
-    }
-}
-
-fn force_release_request(lock: &LockRef) -> AccessRequest<'static> {
-    let resource = AccessRequest::Lock(lock).to_string();
-    AccessRequest::Privileged { need: Need::lock(Verb::Break, lock), action: "force-release", resource }
-}
-
-/// The operations of a caller that may administer a lock.
-pub struct LockAdmin<'a> {
-    service: &'a Service,
-    caller: &'a Caller,
-    lock: LockRef,
-}
-
-impl LockAdmin<'_> {
-    /// Ends the claim that holds the lock with this token.
-    pub async fn force_release(
-        self,
-        token: FencingToken,
-        reason: String,
-        replay: Option<ReplayKey>,
-    ) -> Result<Revised<ForceReleased>> {
-        let Self { service, caller, lock } = self;
-        let audited = service.authorize(caller, force_release_request(&lock)).await?;
-        let operation =
-            ForceRelease { identity: caller.authenticated.identity.clone(), lock, token, reason, replay };
-        audited.finish(service.on_leader(caller, &operation).await)
-    }
-}
-
-/// A claim that an administrator ended.
-#[derive(Debug, Serialize, Deserialize)]
-pub struct ForceReleased {
-    pub claim: ClaimId,
-    pub session: SessionId,
-    /// The revision of the release.
-    pub revision: Revision,
-}
-
-#[derive(Serialize, Deserialize)]
-pub(super) struct ForceRelease {
-    /// The leader checks it against its own admin tokens, which may differ from those of the forwarding node.
-    identity: Identity,
-    lock: LockRef,
-    token: FencingToken,
-    reason: String,
-    replay: Option<ReplayKey>,
-}
-
-impl Operation for ForceRelease {
-    type Output = Revised<ForceReleased>;
-
-    fn effect(&self) -> Effect {
-        if self.replay.is_some() { Effect::Idempotent } else { Effect::Once }
-    }
-
-    fn lane(&self) -> Lane {
-        Lane::Release
-    }
-
-    async fn execute(&self, leader: &Service, requester: &Requester) -> Result<Self::Output> {
-        let Self { identity, lock, token, reason, replay } = self;
-        let requester = leader.lock_breaker(identity, requester, lock)?;
-        let audit = audit::ForceRelease::prepare(&leader.raft, lock, *token, reason);
-        let command = Command::ForceRelease { lock: lock.clone(), token: *token, reason: reason.clone() };
-        let applied = leader.propose(&requester, command, *replay, self.effect()).await?;
-        let Success::ForceReleased { claim, session, revision } = applied.value else {
-            return Err(ServiceError::unexpected(&applied.value));
-        };
-        audit.log(&claim, &session);
-        Ok(Revised {
-            value: ForceReleased { claim: claim.claim, session, revision },
-            revision: applied.revision,
-        })
     }
 }
 

@@ -17,6 +17,7 @@ mod config_releases;
 mod conversion;
 mod encryption;
 mod etcd;
+mod force;
 mod forward;
 mod history;
 mod holds;
@@ -81,13 +82,14 @@ pub use self::config_releases::{
     default_pause_ms, merge_layers,
 };
 pub use self::etcd::{EtcdMember, EtcdStatus, GetLease, LeaseInfo, ListEtcdLocks, ListLeases, WatchSlot};
+pub use self::force::{ForceReleased, LockAdmin};
 pub(crate) use self::forward::Forwarder;
 pub use self::history::GetRetention;
 pub use self::holds::hold_view;
 pub use self::kv::{
     ConfigVersions, GetConfig, GetHistory, KeyHistory, KeyWrite, ListConfig, TxnOutcome, WriteOptions,
 };
-pub use self::locks::{ForceReleased, GetClaim, GetLock, GetLockSet, ListLocks, LockAdmin, LockInfo};
+pub use self::locks::{GetClaim, GetLock, GetLockSet, ListLocks, LockInfo};
 pub use self::namespaces::{GetNamespace, ListNamespaces};
 pub use self::operating::describe_quiet_period;
 pub use self::policy::{AccessAdmin, RecordChange, SelfInfo};

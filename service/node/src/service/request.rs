@@ -175,17 +175,23 @@ fn command_action(command: &Command) -> (&'static str, AuditLevel) {
         | Command::Holding { command, .. } => command_action(command),
         Command::CreateNamespace { .. } => ("create-namespace", admin),
         Command::DeleteNamespace { .. } => ("delete-namespace", admin),
-        Command::ForceRelease { .. } => ("force-release", admin),
+        Command::ForceRelease { .. } | Command::Lock(LockCommand::Revoke { .. }) => ("force-release", admin),
+        Command::Lock(LockCommand::RevokeSession { .. }) => ("force-end-session", admin),
+        Command::Lock(LockCommand::Confirm { .. }) => ("acquire", write),
         Command::Access(AccessChange::Delete { .. }) => ("delete-policy", admin),
         Command::Access(AccessChange::Put(_) | AccessChange::SetKeys { .. }) => ("put-policy", admin),
         Command::CreateSession { .. } => ("create-session", write),
         Command::EndSession { .. } | Command::Lock(LockCommand::Forfeit { .. }) => ("end-session", write),
-        Command::Acquire(_) | Command::AcquireSet(_) | Command::Lock(LockCommand::Acquire { .. }) => {
+        Command::Acquire(_)
+        | Command::AcquireSet(_)
+        | Command::Lock(LockCommand::Acquire { .. } | LockCommand::AcquireProvisionally { .. }) => {
             ("acquire", write)
         }
         Command::Lock(LockCommand::Close(_)) => ("hold-for-maintenance", admin),
         Command::Lock(LockCommand::Downgrade { .. }) => ("downgrade", write),
-        Command::Release { .. } | Command::CancelWait(_) => ("release", write),
+        Command::Release { .. } | Command::CancelWait(_) | Command::Lock(LockCommand::Withdraw { .. }) => {
+            ("release", write)
+        }
         Command::Proclaim(_) => ("proclaim", write),
         Command::PutConfig(_) => ("put-key", write),
         Command::DeleteConfig(_) => ("delete-key", write),
@@ -287,11 +293,14 @@ fn write_command(f: &mut fmt::Formatter<'_>, command: &Command) -> fmt::Result {
         }
         Command::CreateSession { id, .. }
         | Command::EndSession { id }
-        | Command::Lock(LockCommand::Forfeit { session: id }) => AccessRequest::Session(id),
-        Command::Lock(LockCommand::Close(close)) => AccessRequest::Lock(&close.lock),
-        Command::Acquire(acquire) | Command::Lock(LockCommand::Acquire { acquire, .. }) => {
-            AccessRequest::Claim(acquire.claim.clone())
+        | Command::Lock(LockCommand::Forfeit { session: id } | LockCommand::RevokeSession { session: id }) => {
+            AccessRequest::Session(id)
         }
+        Command::Lock(LockCommand::Close(close)) => AccessRequest::Lock(&close.lock),
+        Command::Acquire(acquire)
+        | Command::Lock(
+            LockCommand::Acquire { acquire, .. } | LockCommand::AcquireProvisionally { acquire, .. },
+        ) => AccessRequest::Claim(acquire.claim.clone()),
         Command::AcquireSet(set) => {
             let locks: Vec<_> = set.locks.keys().map(|lock| lock.as_str()).collect();
             return write!(f, "{}/lock-sets/{} ({})", set.namespace, set.claim, locks.join(","));
@@ -302,11 +311,17 @@ fn write_command(f: &mut fmt::Formatter<'_>, command: &Command) -> fmt::Result {
         ) => AccessRequest::Prefix(namespace, Resource::Keys, prefix),
         Command::HoldLock { claim, .. }
         | Command::Release { claim }
-        | Command::Lock(LockCommand::Downgrade { claim }) => AccessRequest::Claim(claim.clone()),
+        | Command::Lock(
+            LockCommand::Downgrade { claim }
+            | LockCommand::Confirm { claim }
+            | LockCommand::Withdraw { claim },
+        ) => AccessRequest::Claim(claim.clone()),
         Command::Tree(tree) if tree.ops().next().is_none() => AccessRequest::Namespace(&tree.namespace),
         Command::Tree(tree) => return write_paths(f, &tree.namespace, tree.ops().map(ZnodeOp::path)),
         Command::CancelWait(wait) => AccessRequest::Claim(wait.claim.clone()),
-        Command::ForceRelease { lock, .. } => AccessRequest::Lock(lock),
+        Command::ForceRelease { lock, .. } | Command::Lock(LockCommand::Revoke { lock, .. }) => {
+            AccessRequest::Lock(lock)
+        }
         Command::Proclaim(proclaim) => AccessRequest::Lock(&proclaim.election),
         Command::PutConfig(put) => AccessRequest::Key(&put.namespace, &put.key),
         Command::DeleteConfig(delete) => AccessRequest::Key(&delete.namespace, &delete.key),

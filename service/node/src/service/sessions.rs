@@ -248,7 +248,7 @@ impl Operation for Keepalive {
 
     async fn execute(&self, leader: &Service, requester: &Requester) -> Result<Option<Renewed>> {
         // The TTL counts from the receipt at the leader, which is no earlier than when the client sent the request.
-        let received_at_ms = leader.leases.now_ms();
+        let received_at_ms = leader.received_at_ms();
         leader.leases.keepalive(leader, requester, &self.id, received_at_ms, self.may_wait_for_disk).await
     }
 }

@@ -78,7 +78,11 @@ impl Operation for Propose {
         let is_repeatable = is_release(&self.command) && !matches!(self.command, Command::Etcd(_));
         if self.replay.is_some()
             || is_repeatable
-            || matches!(self.command, Command::HoldLock { .. } | Command::Lock(LockCommand::Downgrade { .. }))
+            || matches!(
+                self.command,
+                Command::HoldLock { .. }
+                    | Command::Lock(LockCommand::Downgrade { .. } | LockCommand::Confirm { .. })
+            )
         {
             Effect::Idempotent
         } else {
@@ -93,7 +97,9 @@ impl Operation for Propose {
             // A small request can have a result of several megabytes.
             return Lane::Query;
         }
-        if is_release(&self.command) { Lane::Release } else { Lane::Write }
+        let is_urgent =
+            is_release(&self.command) || matches!(self.command, Command::Lock(LockCommand::Confirm { .. }));
+        if is_urgent { Lane::Release } else { Lane::Write }
     }
 
     fn needs_preparation(&self, node: &Service) -> bool {

@@ -378,7 +378,13 @@ impl Handle {
             | Command::Compact(_)
             | Command::HoldLock { .. }
             | Command::Lock(
-                LockCommand::Forfeit { .. } | LockCommand::Downgrade { .. } | LockCommand::Close(_),
+                LockCommand::Forfeit { .. }
+                | LockCommand::Downgrade { .. }
+                | LockCommand::Close(_)
+                | LockCommand::Revoke { .. }
+                | LockCommand::RevokeSession { .. }
+                | LockCommand::Confirm { .. }
+                | LockCommand::Withdraw { .. },
             )
             | Command::History(_) => false,
             Command::CreateNamespace { .. }
@@ -396,9 +402,10 @@ impl Handle {
             }
             // A retry for an existing session or claim only renews it or keeps waiting.
             Command::CreateSession { id, .. } => !self.exists(|view| Ok(view.session(id)?.is_some())),
-            Command::Acquire(acquire) | Command::Lock(LockCommand::Acquire { acquire, .. }) => {
-                !self.exists(|view| Ok(view.claim(&acquire.claim)?.is_some()))
-            }
+            Command::Acquire(acquire)
+            | Command::Lock(
+                LockCommand::Acquire { acquire, .. } | LockCommand::AcquireProvisionally { acquire, .. },
+            ) => !self.exists(|view| Ok(view.claim(&acquire.claim)?.is_some())),
             Command::AcquireSet(acquire) => {
                 !self.exists(|view| Ok(view.lock_set(&acquire.namespace, &acquire.claim)?.is_some()))
             }

@@ -1,11 +1,12 @@
 //! Tests the notices of a single node: every revision has one, and none is large.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
-use holdfast_core::domain::{Change, Command, EtcdCommand, EtcdOp, EtcdPut, EtcdTxn, Settings};
+use holdfast_core::domain::{Change, Command, EtcdCommand, EtcdOp, EtcdPut, EtcdTxn, LEVEL, Settings};
 use holdfast_core::testing::{COMMAND_KINDS, command_kind, history_with_every_command};
 use holdfast_core::{ConfigKey, Member, NamespaceName, Revision};
 use holdfast_peer::{PeerIdentity, PeerPool};
@@ -42,9 +43,13 @@ async fn every_command_notifies_of_its_revision_without_a_later_entry() {
     let dir = TempDir::new().unwrap();
     let StartedRaft { handle, mut notices, .. } = single_node(&dir).await;
     let mut notified = Revision::ZERO;
-    let mut kinds = Vec::new();
+    let mut kinds = BTreeSet::new();
     let mut without_events = 0;
-    for (_, proposal) in history_with_every_command(1, 2_400) {
+    // One history can lack a rare kind.
+    for (_, proposal) in (1..=3).flat_map(|seed| history_with_every_command(seed, 2_400)) {
+        if matches!(proposal.command, Command::Found { .. }) && kinds.len() == COMMAND_KINDS.len() {
+            break;
+        }
         let kind = command_kind(&proposal.command);
         // The history can record a standby, whose call a bare handle would wait for.
         handle.note_takeover();
@@ -58,7 +63,8 @@ async fn every_command_notifies_of_its_revision_without_a_later_entry() {
             notified = revision;
         }
         assert_eq!(notified, applied.revision, "{kind}");
-        kinds.push(kind);
+        kinds.insert(kind);
+        handle.raise_level(LEVEL).await.unwrap();
     }
     assert!(COMMAND_KINDS.iter().all(|kind| kinds.contains(kind)) && without_events > 0);
     handle.shutdown().await;

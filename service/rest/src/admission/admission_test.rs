@@ -28,6 +28,7 @@ fn keepalives_and_releases_are_exempt_and_administration_has_its_own_priority() 
     }
     for (method, route) in [
         ("POST", "/v1/namespaces/{namespace}/locks/{lock}/force-release"),
+        ("POST", "/v1/sessions/{session}/force-end"),
         ("GET", "/v1/cluster"),
         ("POST", "/v1/cluster/transfer-leader"),
         ("DELETE", "/v1/access/bindings/{name}"),

@@ -29,6 +29,7 @@ fn priority(method: &Method, route: &str) -> Priority {
         // A caller without a credential must not use the room of administrators.
         _ if is_public(route) => Priority::Normal,
         _ if route.ends_with("/force-release")
+            || route.ends_with("/force-end")
             || route.ends_with("/holds/{lock}")
             || route.starts_with("/v1/cluster") =>
         {

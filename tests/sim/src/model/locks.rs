@@ -3,14 +3,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use holdfast_core::FencingToken;
 use holdfast_core::domain::{
     Change, ClaimRef, Command, EndReason, Hold, LockCommand, LockMode, Outcome, Proposal, Success,
 };
+use holdfast_core::{FencingToken, LogTime};
 use holdfast_tests::history::{ClaimName, End, EndCause, Grant, Ledger, LockName, SessionEnd, SessionName};
 
 use crate::coverage::Goal;
 use crate::os;
+
+/// The longest TTL plus lock delay of a session whose locks are revoked.
+const REVOKED_MS_MAX: u64 = 5_500;
 
 #[derive(Default)]
 struct Lock {
@@ -37,6 +40,10 @@ pub struct Locks {
     queued_sets: BTreeSet<String>,
     maintenance: BTreeMap<String, Hold>,
     last_hold: FencingToken,
+    time: LogTime,
+    /// The locks that a revocation may keep closed, and until when.
+    revoked: BTreeMap<String, LogTime>,
+    withdrawn: BTreeSet<u64>,
 }
 
 impl Locks {
@@ -67,6 +74,11 @@ impl Locks {
                 lock.holders.remove(id);
                 lock.queue.retain(|(queued, _)| queued != id);
                 self.ended_claims.insert(claim.clone());
+                if *reason == EndReason::Forced {
+                    self.revoked.insert(claim.lock.lock.to_string(), self.time.after_ms(REVOKED_MS_MAX));
+                }
+                self.withdrawn
+                    .extend(token.filter(|_| *reason == EndReason::TimedOut).map(FencingToken::as_u64));
                 let cause = match (command, reason) {
                     (Command::Release { claim: named }, _) => {
                         check!("L7", named.claim == claim.claim, "the release of {} ended {id}", named.claim);
@@ -86,6 +98,8 @@ impl Locks {
 
     /// Follows the maintenance holds, which have no events. It precedes the events of each entry.
     pub(super) fn begin_entry(&mut self, proposal: &Proposal, outcome: &Outcome) {
+        self.time = self.time.max(proposal.time);
+        self.revoked.retain(|_, until| proposal.time < *until);
         self.maintenance.retain(|_, hold| proposal.time < hold.until);
         match (proposal.command.inner(), outcome) {
             // A retry gets the stored outcome, and closes nothing.
@@ -95,9 +109,10 @@ impl Locks {
                 self.last_hold = hold.token;
                 self.maintenance.insert(close.lock.lock.to_string(), (**hold).clone());
             }
-            (Command::ForceRelease { token, .. }, Ok(_)) => {
-                self.maintenance.retain(|_, hold| hold.token != *token)
-            }
+            (
+                Command::ForceRelease { token, .. } | Command::Lock(LockCommand::Revoke { token, .. }),
+                Ok(_),
+            ) => self.maintenance.retain(|_, hold| hold.token != *token),
             _ => {}
         }
     }
@@ -190,6 +205,10 @@ impl Locks {
         token <= revision && self.grants[&token].ended.as_ref().is_none_or(|end| revision < end.revision)
     }
 
+    pub fn was_withdrawn(&self, token: u64) -> bool {
+        self.withdrawn.contains(&token)
+    }
+
     /// Returns the first revision after `after` that changed a lock.
     pub fn next_change(&self, lock: &str, after: u64) -> Option<u64> {
         self.locks.get(lock)?.revisions.range(after + 1..).next().copied()
@@ -201,7 +220,11 @@ impl Locks {
             self.locks.iter().filter(|(_, lock)| lock.holders.is_empty() && lock.changed_at < since)
         {
             let waiter = lock.queue.first().filter(|(claim, _)| !self.queued_sets.contains(claim));
-            check!("liveness", waiter.is_none(), "{waiter:?} waits for the free lock {name}");
+            check!(
+                "liveness",
+                waiter.is_none() || self.revoked.contains_key(name),
+                "{waiter:?} waits for the free lock {name}"
+            );
         }
     }
 

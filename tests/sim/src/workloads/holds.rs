@@ -64,7 +64,7 @@ pub(super) async fn outlast(actor: &Actor) -> Option<()> {
     let leader = model().log.leader();
     let is_lifted = random_bool(0.2);
     if is_lifted {
-        let force = request(json!({ "fencing_token": token, "reason": "done" }));
+        let force = request(json!({ "fencing_token": token, "reason": "done", "now": random_bool(0.5) }));
         actor.client.force_release(NAMESPACE, &name, &force).await.ok()?;
     } else {
         // A request during the hold would advance the replicated clock, and so hide time that is lost.

@@ -97,7 +97,10 @@ pub(super) async fn use_lock(actor: &Actor) -> Option<()> {
     };
     let guard = Rc::new(guard.ok()?);
     let token = guard.fencing_token();
-    if matches!(name, "mutex" | ELECTION) && actor.cluster.settings.has_accurate_clocks() && guard.is_held() {
+    if matches!(name, "mutex" | "forced" | ELECTION)
+        && actor.cluster.settings.has_accurate_clocks()
+        && guard.is_held()
+    {
         let other = GUARDS.with_borrow_mut(|guards| guards.insert(name, Rc::downgrade(&guard))?.upgrade());
         check!(
             "exclusion",
@@ -216,8 +219,8 @@ pub(super) async fn use_lock_sets(actor: &Actor) -> Option<()> {
 pub(super) async fn share_sessions(actor: &Actor) -> Option<()> {
     let [left, right] = ["left", "right"].map(unique_id);
     let lock = |name: &str| actor.client.lock(NAMESPACE, name).wait(secs(1));
-    let first = actor.client.session(secs(3)).independent().start().await.ok()?;
-    let second = actor.client.session(secs(3)).independent().start().await.ok()?;
+    let first = actor.client.session(secs(3)).start().await.ok()?;
+    let second = actor.client.session(secs(3)).start().await.ok()?;
     let _left = lock(&left).session(&first).acquire().await.ok()?;
     let _right = lock(&right).session(&second).acquire().await.ok()?;
     let mut other_task = JoinSet::new();

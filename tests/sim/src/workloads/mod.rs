@@ -4,6 +4,7 @@
 
 mod administration;
 mod etcd;
+mod forced;
 mod history;
 mod holds;
 mod keys;
@@ -80,7 +81,9 @@ pub async fn start(cluster: &'static Cluster) -> JoinSet<()> {
             Feature::Keys => repeat!(2 * keys::write, 1 * keys::transact, 2 * keys::read),
             Feature::Prefixes => repeat!(1 * keys::write_prefix, 1 * keys::list),
             Feature::Schemas => repeat!(1 * keys::change_schema, 1 * keys::write),
-            Feature::Locks => repeat!(4 * locks::use_lock, 1 * locks::inspect),
+            Feature::Locks => {
+                repeat!(4 * locks::use_lock, 1 * locks::inspect, 1 * forced::revoke, 1 * forced::wait_once)
+            }
             Feature::Holds => {
                 repeat!(4 * holds::outlast, 1 * holds::forfeit, 1 * holds::run_job, 1 * holds::pass_set)
             }

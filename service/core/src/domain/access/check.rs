@@ -128,15 +128,21 @@ impl<T: Tables> Check<'_, T> {
             | Command::DeleteNamespace { .. }
             | Command::SetEncryptionKey { .. }
             | Command::NoteLease(_)
+            | Command::Lock(LockCommand::Withdraw { claim: _ })
             | Command::Operate(_)
             | Command::Succession(_)
             | Command::Access(_) => self.need(&Need::Admin),
             // A repeated creation renews the session.
             Command::CreateSession { id, spec: _ } => self.session(id).and_then(|()| self.contents(id)),
-            Command::EndSession { id } | Command::Lock(LockCommand::Forfeit { session: id }) => {
-                self.session(id)
-            }
-            Command::Acquire(acquire) | Command::Lock(LockCommand::Acquire { acquire, min_hold_ms: _ }) => {
+            Command::EndSession { id }
+            | Command::Lock(
+                LockCommand::Forfeit { session: id } | LockCommand::RevokeSession { session: id },
+            ) => self.session(id),
+            Command::Acquire(acquire)
+            | Command::Lock(
+                LockCommand::Acquire { acquire, min_hold_ms: _ }
+                | LockCommand::AcquireProvisionally { acquire, min_hold_ms: _ },
+            ) => {
                 let Acquire { claim, owner, mode: _, if_held: _, label: _ } = acquire;
                 self.need(&Need::lock(Verb::Acquire, &claim.lock))?;
                 match owner {
@@ -155,13 +161,14 @@ impl<T: Tables> Check<'_, T> {
                 self.session(session)?;
                 self.claim_id(&ClaimRef::lock_set(namespace.clone(), claim.clone()))
             }
-            Command::Release { claim } | Command::CancelWait(WaitRef { claim, enqueued: _ }) => {
-                self.release(claim)
-            }
+            Command::Release { claim }
+            | Command::Lock(LockCommand::Confirm { claim })
+            | Command::CancelWait(WaitRef { claim, enqueued: _ }) => self.release(claim),
             Command::ForceRelease { lock, token: _, reason: _ }
-            | Command::Lock(LockCommand::Close(Maintenance { lock, for_ms: _, by: _, reason: _ })) => {
-                self.need(&Need::lock(Verb::Break, lock))
-            }
+            | Command::Lock(
+                LockCommand::Close(Maintenance { lock, for_ms: _, by: _, reason: _ })
+                | LockCommand::Revoke { lock, token: _, reason: _ },
+            ) => self.need(&Need::lock(Verb::Break, lock)),
             Command::Proclaim(proclaim) => self.proclaim(proclaim),
             Command::HoldLock { claim, min_hold_ms: _ } | Command::Lock(LockCommand::Downgrade { claim }) => {
                 self.need(&Need::lock(Verb::Acquire, &claim.lock)).and_then(|()| self.release(claim))
@@ -445,7 +452,8 @@ impl<T: Tables> Check<'_, T> {
             return Ok(());
         }
         self.need(&Need::lock(Verb::Acquire, &claim.lock))?;
-        if is_live { self.not_owner(None) } else { Ok(()) }
+        // The release of a revoked claim opens its lock.
+        if is_live || !self.view.revoked_grants(claim)?.is_empty() { self.not_owner(None) } else { Ok(()) }
     }
 
     /// A fencing token is no secret, so only the owner of the leader's claim may publish with it.

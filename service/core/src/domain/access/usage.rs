@@ -122,7 +122,10 @@ impl<T: Tables> View<'_, T> {
             Command::Lock(LockCommand::Close(close)) => {
                 self.exceeded_by_claims(policy, &close.lock.namespace, 1)
             }
-            Command::Acquire(acquire) | Command::Lock(LockCommand::Acquire { acquire, .. }) => {
+            Command::Acquire(acquire)
+            | Command::Lock(
+                LockCommand::Acquire { acquire, .. } | LockCommand::AcquireProvisionally { acquire, .. },
+            ) => {
                 if claim::known(self.tables(), &acquire.claim)?.is_some() {
                     return Ok(None);
                 }
@@ -171,7 +174,14 @@ impl<T: Tables> View<'_, T> {
             | Command::Proclaim(_)
             | Command::SetSchema(_)
             | Command::HoldLock { .. }
-            | Command::Lock(LockCommand::Downgrade { .. } | LockCommand::Forfeit { .. })
+            | Command::Lock(
+                LockCommand::Downgrade { .. }
+                | LockCommand::Forfeit { .. }
+                | LockCommand::Revoke { .. }
+                | LockCommand::RevokeSession { .. }
+                | LockCommand::Confirm { .. }
+                | LockCommand::Withdraw { .. },
+            )
             | Command::History(_)
             | Command::SetEncryptionKey { .. }
             | Command::NoteLease(_)

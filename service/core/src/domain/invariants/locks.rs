@@ -6,6 +6,7 @@ use super::state::DecodedState;
 use super::{Invariant, Violations};
 use crate::domain::locks::claim::{Claim, ClaimStatus, ClaimTarget};
 use crate::domain::locks::lock::Lock;
+use crate::domain::tables::key;
 use crate::domain::{ClaimRef, LockKind, LockRef};
 use crate::{ClaimId, FencingToken, LockName, Revision};
 
@@ -15,6 +16,7 @@ pub(super) fn check(state: &DecodedState, violations: &mut Violations) {
     check_places(state, violations);
     check_locks(state, violations);
     check_holds(state, violations);
+    check_revocations(state, violations);
     check_reach(state, violations);
     check_heads(state, violations);
     check_sets(state, violations);
@@ -145,6 +147,24 @@ fn check_holds(state: &DecodedState, violations: &mut Violations) {
             format!("{claim_ref:?} has a minimum hold for its grant, but does not wait")
         });
     }
+}
+
+fn check_revocations(state: &DecodedState, violations: &mut Violations) {
+    let mut ends = BTreeMap::new();
+    let mut by_session = BTreeMap::new();
+    for grant in state.revocations.values() {
+        let end = ends.entry(&grant.claim.lock).or_insert(grant.until);
+        *end = grant.until.max(*end);
+        by_session.insert(key::session_revocation(&grant.session, &grant.claim), grant.clone());
+    }
+    let closed: BTreeMap<_, _> =
+        state.holds.iter().filter_map(|(lock, holds)| Some((lock, holds.revoked_until?))).collect();
+    violations.expect(ends == closed, Invariant::DelayIndexed, || {
+        format!("revoked grants end at {ends:?}, but their locks are closed until {closed:?}")
+    });
+    violations.expect(by_session == state.session_revocations, Invariant::DelayIndexed, || {
+        format!("the revoked grants {by_session:?} are indexed as {:?}", state.session_revocations)
+    });
 }
 
 fn check_reach(state: &DecodedState, violations: &mut Violations) {

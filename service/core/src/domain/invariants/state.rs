@@ -18,6 +18,7 @@ use crate::domain::locks::election::ElectionValue;
 use crate::domain::locks::hold::Holds;
 use crate::domain::locks::holders::Grant;
 use crate::domain::locks::lock::{Lock, PositionRow};
+use crate::domain::locks::revocation::RevokedGrant;
 use crate::domain::namespace::Namespace;
 use crate::domain::replay::{Replay, ReplayAge};
 use crate::domain::sessions::session::Session;
@@ -56,6 +57,9 @@ pub(super) struct DecodedState {
     pub(super) lock_delays: BTreeSet<(LogTime, LockRef)>,
     pub(super) holds: BTreeMap<LockRef, Holds>,
     pub(super) queued_holds: BTreeMap<ClaimRef, u64>,
+    /// By row key, like the next one.
+    pub(super) revocations: BTreeMap<Vec<u8>, RevokedGrant>,
+    pub(super) session_revocations: BTreeMap<Vec<u8>, RevokedGrant>,
     pub(super) heads: BTreeMap<ConfigRef, ConfigHead>,
     pub(super) versions: BTreeMap<ConfigRef, BTreeMap<Revision, ConfigVersion>>,
     /// Those of them that are in the version log.
@@ -188,6 +192,9 @@ impl DecodedState {
             }
             Table::Hold => drop(self.holds.insert(k.last_lock()?, row.open()?)),
             Table::QueuedHold => drop(self.queued_holds.insert(k.last_claim()?, row.open()?)),
+            Table::Revocation => drop(self.revocations.insert(key.to_vec(), row.open()?)),
+            Table::SessionRevocation => drop(self.session_revocations.insert(key.to_vec(), row.open()?)),
+            Table::ProvisionalClaim => row.open::<()>().and(k.last_claim()).map(drop)?,
             Table::ConfigHead => drop(self.heads.insert(k.last_config()?, row.open()?)),
             Table::ConfigVersion => {
                 let config = k.config()?;

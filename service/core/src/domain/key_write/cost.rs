@@ -77,7 +77,11 @@ impl Command {
     #[expect(clippy::wildcard_enum_match_arm, reason = "the others name none")]
     pub fn ended_sessions(&self) -> Vec<SessionId> {
         match self.inner() {
-            Self::EndSession { id } | Self::Lock(LockCommand::Forfeit { session: id }) => vec![id.clone()],
+            Self::EndSession { id }
+            | Self::Lock(LockCommand::Forfeit { session: id } | LockCommand::RevokeSession { session: id }) =>
+            {
+                vec![id.clone()]
+            }
             Self::Etcd(EtcdCommand::RevokeLease { id }) => vec![SessionId::lease(*id)],
             Self::Expire(expire) => expire.sessions.iter().map(|session| session.id.clone()).collect(),
             _ => Vec::new(),
@@ -209,9 +213,10 @@ impl<T: Tables> View<'_, T> {
     pub fn leaves_only_a_record(&self, command: &Command) -> Result<bool, Fault> {
         Ok(match command.inner() {
             Command::Release { claim } => claim::known(self.tables(), claim)?.is_none(),
-            Command::EndSession { id } | Command::Lock(LockCommand::Forfeit { session: id }) => {
-                self.session(id)?.is_none()
-            }
+            Command::EndSession { id }
+            | Command::Lock(
+                LockCommand::Forfeit { session: id } | LockCommand::RevokeSession { session: id },
+            ) => self.session(id)?.is_none(),
             Command::DeleteConfig(delete) => self.head(&delete.namespace, &delete.key)?.is_none(),
             Command::Lock(LockCommand::Close(_)) => true,
             _ => false,

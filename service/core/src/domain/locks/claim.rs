@@ -369,7 +369,14 @@ impl<T: Tables> Entry<'_, '_, T> {
                 self.end_claim(claim_ref, &claim, reason, revision)?;
                 return Ok(Ok(Success::Released));
             }
-            Some(KnownClaim::Ended(_)) => return Ok(Ok(Success::Released)),
+            Some(KnownClaim::Ended(_)) => {
+                let grants = self.view().revoked_grants(claim_ref)?;
+                if !grants.is_empty() {
+                    self.take_revision();
+                    self.end_revocations(grants)?;
+                }
+                return Ok(Ok(Success::Released));
+            }
             None => {}
         }
 
@@ -384,8 +391,20 @@ impl<T: Tables> Entry<'_, '_, T> {
         Ok(Ok(Success::Released))
     }
 
-    /// Ends the claim that holds a lock with this token, and lifts the hold that has it.
+    /// Like [`Self::end_grant`], and also ends the wait for a grant that was revoked earlier.
     pub(crate) fn force_release(&mut self, lock: &LockRef, token: FencingToken) -> Result<Outcome, Fault> {
+        match self.lift_revocation(lock, token)? {
+            Some((claim, session)) => {
+                // A revoked session leaves its minimum holds.
+                self.lift_hold(lock, token)?;
+                Ok(Ok(Success::ForceReleased { claim, session, revision: self.take_revision() }))
+            }
+            None => self.end_grant(lock, token),
+        }
+    }
+
+    /// Ends the claim that holds a lock with this token, and lifts the hold that has it.
+    pub(super) fn end_grant(&mut self, lock: &LockRef, token: FencingToken) -> Result<Outcome, Fault> {
         if self.namespace(&lock.namespace)?.is_none() {
             return Ok(Err(Rejection::NamespaceNotFound));
         }
@@ -555,6 +574,7 @@ impl<T: Tables> Entry<'_, '_, T> {
                 self.rows.delete(Table::Queue, key::queue(lock_ref, enqueued));
                 lock.queued -= 1;
                 self.take_queued_hold(claim_ref)?;
+                self.take_provisional(claim_ref)?;
                 None
             }
         };

@@ -1,4 +1,4 @@
-//! The commands for holds, downgrades and lost sessions.
+//! The commands for holds, downgrades, revocations, provisional claims and lost sessions.
 
 use std::collections::BTreeSet;
 
@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::domain::entry::Entry;
 use crate::domain::{Acquire, ClaimRef, EndReason, Fault, LockRef, Outcome, Tables};
-use crate::{ClaimId, SessionId};
+use crate::{ClaimId, FencingToken, SessionId};
 
 /// A command for locks.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -19,6 +19,17 @@ pub enum LockCommand {
     Downgrade { claim: ClaimRef },
     /// Ends a session as an expiry does, because the work under its locks may still run.
     Forfeit { session: SessionId },
+    /// Like [`Command::ForceRelease`](crate::domain::Command::ForceRelease), but the lock stays closed for the holder's TTL, or
+    /// until the holder releases the claim or ends its session.
+    Revoke { lock: LockRef, token: FencingToken, reason: String },
+    /// Ends a session, and does the same for all its locks.
+    RevokeSession { session: SessionId },
+    /// Like [`Self::Acquire`]. If the claim is queued, its grant can be withdrawn until it is confirmed.
+    AcquireProvisionally { acquire: Acquire, min_hold_ms: u64 },
+    /// Makes a provisional claim an ordinary one. It takes no revision.
+    Confirm { claim: ClaimRef },
+    /// Ends a claim if it is still provisional. Only the leader proposes it.
+    Withdraw { claim: ClaimRef },
 }
 
 /// A request for a maintenance hold.
@@ -43,7 +54,14 @@ impl<T: Tables> Entry<'_, '_, T> {
             }
             LockCommand::Close(maintenance) => self.close_for_maintenance(maintenance),
             LockCommand::Downgrade { claim } => self.downgrade(claim),
-            LockCommand::Forfeit { session } => self.end_session(session, EndReason::Expired),
+            LockCommand::Forfeit { session } => self.leave_session(session, EndReason::Expired),
+            LockCommand::Revoke { lock, token, reason: _ } => self.revoke(lock, *token),
+            LockCommand::RevokeSession { session } => self.revoke_session(session),
+            LockCommand::AcquireProvisionally { acquire, min_hold_ms } => {
+                self.acquire_provisionally(acquire, *min_hold_ms, holding)
+            }
+            LockCommand::Confirm { claim } => self.confirm_claim(claim),
+            LockCommand::Withdraw { claim } => self.withdraw_claim(claim),
         }
     }
 }

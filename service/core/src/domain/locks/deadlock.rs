@@ -139,7 +139,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         Ok(false)
     }
 
-    fn live(&self, claim_ref: &ClaimRef) -> Result<Claim, Fault> {
+    pub(super) fn live(&self, claim_ref: &ClaimRef) -> Result<Claim, Fault> {
         let missing = || {
             Fault::damaged(
                 Table::Claim,

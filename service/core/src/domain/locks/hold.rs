@@ -51,12 +51,20 @@ pub(crate) struct Holds {
     maintenance: Option<Hold>,
     minimum: Option<Hold>,
     /// The end of the lock delay alone.
-    delay_until: Option<LogTime>,
+    pub(super) delay_until: Option<LogTime>,
+    /// The latest end of the lock's revoked grants.
+    #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "record::appended")]
+    pub(crate) revoked_until: Option<LogTime>,
 }
 
 impl Holds {
     pub(crate) fn end(&self) -> Option<LogTime> {
-        self.maintenance.iter().chain(&self.minimum).map(|hold| hold.until).chain(self.delay_until).max()
+        self.maintenance.iter().chain(&self.minimum).map(|hold| hold.until).chain(self.delay_end()).max()
+    }
+
+    /// Returns until when a holder that has lost the lock may still be working.
+    fn delay_end(&self) -> Option<LogTime> {
+        self.delay_until.max(self.revoked_until)
     }
 }
 
@@ -72,7 +80,7 @@ impl<T: Tables> View<'_, T> {
     /// Returns the end of the lock delay of a lock that also has a hold.
     pub fn delay_beside_hold(&self, lock: &LockRef) -> Result<Option<LogTime>, Fault> {
         let holds: Option<Holds> = record::read(self.tables(), Table::Hold, &key::lock(lock))?;
-        Ok(holds.and_then(|holds| holds.delay_until))
+        Ok(holds.and_then(|holds| holds.delay_end()))
     }
 }
 
@@ -88,7 +96,8 @@ impl<T: Tables> Entry<'_, '_, T> {
 
     fn holds_or_new(&self, lock_ref: &LockRef, lock: &Lock) -> Result<Holds, Fault> {
         // Without a row, the lock can only be closed by a lock delay, which must survive the lifting of the new hold.
-        let new = Holds { maintenance: None, minimum: None, delay_until: lock.delay_until };
+        let new =
+            Holds { maintenance: None, minimum: None, delay_until: lock.delay_until, revoked_until: None };
         Ok(self.holds(lock_ref)?.unwrap_or(new))
     }
 
@@ -103,9 +112,27 @@ impl<T: Tables> Entry<'_, '_, T> {
 
     /// Deletes the holds of a lock that opens.
     pub(super) fn forget_holds(&mut self, lock: &LockRef) -> Result<(), Fault> {
-        if self.holds(lock)?.is_some() {
-            self.rows.delete(Table::Hold, key::lock(lock));
+        let Some(holds) = self.holds(lock)? else { return Ok(()) };
+        self.rows.delete(Table::Hold, key::lock(lock));
+        if holds.revoked_until.is_some() { self.forget_revocations(lock) } else { Ok(()) }
+    }
+
+    /// Changes the reasons why a lock in use is closed, which can open it.
+    pub(super) fn change_holds(
+        &mut self,
+        lock_ref: &LockRef,
+        change: impl FnOnce(&mut Holds),
+    ) -> Result<(), Fault> {
+        let mut lock = self.used_lock(lock_ref)?;
+        let mut holds = self.holds_or_new(lock_ref, &lock)?;
+        change(&mut holds);
+        let had_suspended = self.suspends_sets(lock_ref)?;
+        self.put_holds(lock_ref, &mut lock, &holds)?;
+        self.put_lock(lock_ref, &lock);
+        if had_suspended && !self.suspends_sets(lock_ref)? {
+            self.resume_sets(lock_ref)?;
         }
+        self.unsettled.insert(lock_ref.clone());
         Ok(())
     }
 
@@ -252,14 +279,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         else {
             return Ok(None);
         };
-        let mut lock = self.used_lock(lock_ref)?;
-        let had_suspended = self.suspends_sets(lock_ref)?;
-        self.put_holds(lock_ref, &mut lock, &holds)?;
-        self.put_lock(lock_ref, &lock);
-        if had_suspended && !self.suspends_sets(lock_ref)? {
-            self.resume_sets(lock_ref)?;
-        }
-        self.unsettled.insert(lock_ref.clone());
+        self.change_holds(lock_ref, |stored| *stored = holds)?;
         Ok(Some(match lifted.kind {
             HoldKind::Minimum { claim, session } => (claim, session),
             HoldKind::Maintenance { .. } => (

@@ -18,7 +18,10 @@ impl<T: Tables> View<'_, T> {
                 unchanged(&acquire.claim)?.is_some_and(|claim| claim.is_asked_by(acquire))
             }
             // Only a queued claim has that row. For a held one, the command could still extend the hold.
-            Command::Lock(LockCommand::Acquire { acquire, min_hold_ms }) => {
+            Command::Lock(
+                LockCommand::Acquire { acquire, min_hold_ms }
+                | LockCommand::AcquireProvisionally { acquire, min_hold_ms },
+            ) => {
                 unchanged(&acquire.claim)?.is_some_and(|claim| claim.is_asked_by(acquire))
                     && record::read(tables, Table::QueuedHold, &key::claim(&acquire.claim))?
                         == Some(*min_hold_ms)

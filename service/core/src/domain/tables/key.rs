@@ -175,6 +175,15 @@ pub(crate) fn claim(claim: &ClaimRef) -> Vec<u8> {
     joined(&[claim.lock.namespace.as_str(), claim.lock.lock.as_str(), claim.claim.as_str()])
 }
 
+/// Returns the prefix of a session's revoked grants that have the namespace and the id of this claim.
+pub(crate) fn session_revocation_prefix(id: &SessionId, claim: &ClaimRef) -> Vec<u8> {
+    joined(&[id.as_str(), claim.lock.namespace.as_str(), claim.claim.as_str(), ""])
+}
+
+pub(crate) fn session_revocation(id: &SessionId, claim: &ClaimRef) -> Vec<u8> {
+    [&session_revocation_prefix(id, claim)[..], claim.lock.lock.as_str().as_bytes()].concat()
+}
+
 pub(crate) fn lock_delay(due: LogTime, lock_ref: &LockRef) -> Vec<u8> {
     let mut bytes = Vec::new();
     push_u64(&mut bytes, due.as_ms());

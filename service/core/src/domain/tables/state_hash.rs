@@ -83,6 +83,9 @@ const fn lifecycle(table: Table) -> RowLifecycle {
         | Table::EtcdNamespace
         | Table::ZnodeTtl
         | Table::LongestLease
+        | Table::Revocation
+        | Table::SessionRevocation
+        | Table::ProvisionalClaim
         | Table::Compacted => RowLifecycle::Changes,
         Table::Holder
         | Table::Queue

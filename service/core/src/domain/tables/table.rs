@@ -135,11 +135,17 @@ pub enum Table {
     ZnodeTtl = 0x3e,
     /// Day → the longest lease of that day.
     LongestLease = 0x3f,
+    /// (namespace, lock, token) → a revoked grant that keeps its lock closed.
+    Revocation = 0x40,
+    /// (session, namespace, claim, lock) → the same.
+    SessionRevocation = 0x41,
+    /// (namespace, lock, claim) → (): claims that were queued provisionally, and are not confirmed.
+    ProvisionalClaim = 0x42,
 }
 
 impl Table {
     /// All tables, in the order of their numbers.
-    pub const ALL: [Self; 63] = [
+    pub const ALL: [Self; 66] = [
         Self::Meta,
         Self::Namespace,
         Self::Session,
@@ -203,6 +209,9 @@ impl Table {
         Self::EtcdNamespace,
         Self::ZnodeTtl,
         Self::LongestLease,
+        Self::Revocation,
+        Self::SessionRevocation,
+        Self::ProvisionalClaim,
     ];
 
     /// The table's number on disk.

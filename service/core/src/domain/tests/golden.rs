@@ -359,6 +359,8 @@ const fn outcome_name(outcome: &Outcome) -> &'static str {
             | Success::Znodes(_)
             | Success::Import { .. }
             | Success::Closed { .. }
+            | Success::Revoked { .. }
+            | Success::SessionRevoked { .. }
             | Success::Done
             | Success::EtcdTxn(_) => LATER_LEVEL,
         },

@@ -30,6 +30,7 @@ mod releases;
 mod replays;
 mod restore;
 mod retention;
+mod revocations;
 mod schemas;
 mod seeded_bugs;
 mod sessions;

@@ -88,6 +88,11 @@ generators! {
     Command::Lock(LockCommand::Close(_)) => 3, Generator::close_lock;
     Command::Lock(LockCommand::Downgrade { .. }) => 5, |g| Command::Lock(LockCommand::Downgrade { claim: g.some_claim() });
     Command::Lock(LockCommand::Forfeit { .. }) => 2, |g| Command::Lock(LockCommand::Forfeit { session: g.some_session() });
+    Command::Lock(LockCommand::Revoke { .. }) => 5, Generator::revoke;
+    Command::Lock(LockCommand::RevokeSession { .. }) => 2, |g| Command::Lock(LockCommand::RevokeSession { session: g.some_session() });
+    Command::Lock(LockCommand::AcquireProvisionally { .. }) => 4, |g| Command::Lock(LockCommand::AcquireProvisionally { acquire: g.acquire(), min_hold_ms: g.random.below(2) * 500 });
+    Command::Lock(LockCommand::Confirm { .. }) => 2, |g| Command::Lock(LockCommand::Confirm { claim: g.some_claim() });
+    Command::Lock(LockCommand::Withdraw { .. }) => 2, |g| Command::Lock(LockCommand::Withdraw { claim: g.some_claim() });
     Command::SetEncryptionKey { .. } => 1, |g| Command::SetEncryptionKey { fingerprint: KeyFingerprint(g.random.below(3).to_be_bytes()) };
     Command::Operate(_) => 1, Generator::operate;
     Command::Holding { .. } => 8, Generator::acquire_holding;
@@ -237,6 +242,7 @@ impl Generator {
                 | Command::Access(_)
                 | Command::SetEncryptionKey { .. }
                 | Command::NoteLease(_)
+                | Command::Lock(LockCommand::Withdraw { .. })
                 | Command::Operate(_)
                 | Command::Succession(_)
                 | Command::History(HistoryCommand::Trim(_) | HistoryCommand::Convert { .. })
@@ -262,6 +268,13 @@ impl Generator {
         };
         let claims = (0..self.random.below(3)).map(|_| self.some_claim().claim).collect();
         Command::Holding { claims, command: Box::new(command) }
+    }
+
+    fn revoke(&mut self) -> Command {
+        let Command::ForceRelease { lock, token, reason } = self.force_release() else {
+            unreachable!("it makes a forced release")
+        };
+        Command::Lock(LockCommand::Revoke { lock, token, reason })
     }
 
     fn close_lock(&mut self) -> Command {

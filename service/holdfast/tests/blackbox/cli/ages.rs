@@ -53,7 +53,8 @@ async fn populate(client: &Client) -> Result<u64> {
     else {
         bail!("a free lock is granted")
     };
-    let force = ForceReleaseRequest { fencing_token: held.fencing_token, reason: "test".to_owned() };
+    let force =
+        ForceReleaseRequest { fencing_token: held.fencing_token, reason: "test".to_owned(), now: true };
     Ok(client.force_release("default", "delayed", &force).await?.value.revision)
 }
 

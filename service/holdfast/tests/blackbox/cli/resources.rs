@@ -7,7 +7,7 @@ use holdfast_api::claims::{ClaimRequest, ClaimView, HeldClaim};
 use holdfast_api::client::Client;
 use holdfast_api::sessions::SessionRequest;
 use holdfast_tests::harness::{Cluster, Polled, Shell, poll};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 /// The documented exit codes that these commands end with.
 const FAILED: i32 = 1;
@@ -141,8 +141,9 @@ async fn shared_locks_and_semaphores_work_from_the_command_line() -> Result<()> 
 
 /// Force-releases the lock from the holder of `token`, and checks that the waiter gets it.
 fn force_release(shell: &Shell, token: &str) -> Result<()> {
-    let force =
-        |token, reason| ["lock", "force-release", "jobs/nightly", "--token", token, "--reason", reason];
+    let force = |token, reason| {
+        ["lock", "force-release", "jobs/nightly", "--token", token, "--reason", reason, "--now"]
+    };
     let message = shell.refusal(CONFLICT, &force("1", "x"))?;
     ensure!(message.contains("token-mismatch") && message.contains("lock get"), "{message}");
     let screen = shell.screen(&force(token, "it's \"stuck\""))?;
@@ -201,8 +202,10 @@ async fn the_session_commands_show_what_a_session_owns_and_end_it() -> Result<()
 
     let screen = shell.screen(&["session", "end", "alice"])?;
     ensure!(screen.contains("session alice ended"), "{screen}");
+    ensure!(screen.contains("at the latest"), "{screen}");
+    ensure!(shell.json(&["lock", "get", "nightly"])?["holders"] == json!([]));
+    shell.refusal(0, &["session", "end", "alice", "--now"])?;
     ensure!(shell.json(&["lock", "get", "nightly"])?["holders"][0]["session"] == "bob");
-    // The API response has no body, so the command prints nothing.
     ensure!(shell.text(&["session", "end", "bob", "-o", "json"])?.is_empty());
     for (id, state) in [("alice", "is not active"), ("nosuch", "does not exist")] {
         let warning = shell.refusal(0, &["session", "end", id])?;

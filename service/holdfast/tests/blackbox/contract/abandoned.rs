@@ -113,6 +113,7 @@ async fn no_grant_outlives_its_request(cluster: &mut Cluster) -> Result<()> {
     drop(connection);
     call(direct, raw_request("DELETE", &holder), 204).await;
     wait_for_claims(direct, &path, &["gone"]).await?;
-    cluster.node_mut(follower).resume()?;
-    wait_for_claims(direct, &path, &[]).await
+    // The leader takes it back by itself, as it must if that node never returns.
+    wait_for_claims(direct, &path, &[]).await?;
+    cluster.node_mut(follower).resume()
 }

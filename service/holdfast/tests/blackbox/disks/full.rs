@@ -336,7 +336,8 @@ async fn check_allowed_operations(client: &Client, number: u64) -> Result<()> {
     ensure!(kept.claims.len() == 2, "the session holds {:?}", kept.claims);
     client.delete_claim(NAMESPACE, "released", "mine").await.context("release")?;
     let token = acquire(client, "forced").await.context("repeat a claim")?;
-    let force = ForceReleaseRequest { fencing_token: token, reason: "the disk is full".to_owned() };
+    let force =
+        ForceReleaseRequest { fencing_token: token, reason: "the disk is full".to_owned(), now: false };
     client.force_release(NAMESPACE, "forced", &force).await.context("release by force")?;
     client.delete_config(NAMESPACE, "deleted", &WriteOptions::default()).await.context("delete")?;
     let compacted = poll("the compaction of what was deleted", TIMEOUT, async || {

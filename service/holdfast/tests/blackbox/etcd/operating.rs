@@ -55,7 +55,9 @@ async fn another_namespace_is_served_only_after_the_leases_of_the_former_have_en
     crate::zookeeper::expect_unhealthy(&cluster, "still have keys").await?;
     ensure!(super::put(&client(&cluster, 0)?, "lock", "", 0).await.is_err());
 
-    shell.text(&["session", "end", &format!("c-etcd-{lease:016x}")])?;
+    let session = format!("c-etcd-{lease:016x}");
+    ensure!(shell.refusal(2, &["session", "end", &session])?.contains("--now"));
+    shell.text(&["session", "end", &session, "--now"])?;
     cluster.wait_etcd().await?;
     ensure!(super::get(&client(&cluster, 0)?, "lock").await?.is_none());
     Ok(())

@@ -1,12 +1,12 @@
 //! Forwarded requests that are delayed on their way to the leader.
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use holdfast_tests::harness::openapi::{BufferedResponse, send};
 use holdfast_tests::harness::{Cluster, NodeOptions, Polled, Relay, Shell, poll};
 use reqwest::RequestBuilder;
 use serde_json::json;
 
-use super::{CONFIG, LONG_MS, NodeApi, TIMEOUT, succeed};
+use super::{CONFIG, LONG_MS, NodeApi, TIMEOUT, json_of, succeed};
 
 /// The observer, which forwards the requests.
 const SENDER: usize = 2;
@@ -53,6 +53,38 @@ async fn a_silent_connection_to_the_leader_ends_no_session() -> Result<()> {
         let hold = relays.peers[0].hold(LATE, 1);
         succeed(follower.http.post(format!("{}/v1/sessions/{LATE}/keepalive", follower.url))).await?;
         hold.wait_held(TIMEOUT).await
+    };
+    result.await.map_err(|error| cluster.explain(error))
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_late_copy_of_a_keepalive_does_not_lengthen_its_session() -> Result<()> {
+    let (cluster, relays) = Cluster::start_relayed(3, 2, &NodeOptions::default().with_workers()).await?;
+    let result = async {
+        let endpoints = cluster.endpoints();
+        Shell::at(&endpoints[..1])?.text(&["cluster", "add", "--observer", &endpoints[SENDER]])?;
+        make_lead(&cluster, 0).await?;
+        let leader = NodeApi::of(&cluster, 0);
+        let sender = NodeApi::of(&cluster, SENDER);
+        sender.create_session(LATE, &json!({ "ttl_ms": LONG_MS })).await?;
+        let remaining_ms = async || {
+            let session = json_of(leader.http.get(format!("{}/v1/sessions/{LATE}", leader.url))).await?;
+            session["remaining_ms"].as_u64().context("the leader knows the time")
+        };
+
+        let hold = relays.peers[0].hold(LATE, 1);
+        succeed(sender.http.post(format!("{}/v1/sessions/{LATE}/keepalive", sender.url))).await?;
+        hold.wait_held(TIMEOUT).await?;
+        let before = poll("the session to age", TIMEOUT, async || match remaining_ms().await {
+            Ok(ms) if ms < LONG_MS - 1_000 => Polled::Ready(ms),
+            other => Polled::NotYet(format!("{other:?}")),
+        });
+        let before = before.await?;
+        drop(hold);
+        // This follows the delayed copy on its connection.
+        sender.write("connected", "y").await?;
+        ensure!(remaining_ms().await? <= before, "the copy has renewed the session");
+        Ok(())
     };
     result.await.map_err(|error| cluster.explain(error))
 }

@@ -111,7 +111,7 @@ async fn the_manual_works_behind_nginx() -> Result<()> {
 
     for (index, endpoint) in [&nginx.documented, &nginx.bare].into_iter().enumerate() {
         compare_and_swap(&format!("{endpoint}/v1/namespaces/default/config/swapped/{index}"))?;
-        names_reach_their_own_lock(endpoint, follower)?;
+        names_reach_their_own_lock(endpoint, follower, *endpoint == nginx.bare)?;
     }
     documented_block_preserves_requests_and_links(&nginx.documented)
 }
@@ -134,7 +134,7 @@ fn compare_and_swap(key: &str) -> Result<()> {
     Ok(())
 }
 
-fn names_reach_their_own_lock(endpoint: &str, node: &str) -> Result<()> {
+fn names_reach_their_own_lock(endpoint: &str, node: &str, decodes: bool) -> Result<()> {
     let proxied = Shell::at(&[endpoint.to_owned()])?;
     let direct = Shell::at(&[node.to_owned()])?;
     // Decoded, the last two are also the paths of a claim and of an event stream of the lock `jobs`.
@@ -147,11 +147,19 @@ fn names_reach_their_own_lock(endpoint: &str, node: &str) -> Result<()> {
     }
     for (kind, claims) in [("locks", "claims"), ("elections", "candidates")] {
         let place = format!("/v1/namespaces/default/{kind}/team%2Fa");
-        let held =
-            curl(201, &["--json", r#"{"ttl_ms":60000}"#, &format!("{endpoint}{place}/{claims}")])?.json()?;
+        let url = format!("{endpoint}{place}/{claims}");
+        let post = ["--json", r#"{"ttl_ms":60000}"#, url.as_str()];
+        // A proxy that decodes the name needs the header, and the documented block does not.
+        let header =
+            |path: &str| if decodes { format!("Holdfast-Path: {path}") } else { "Holdfast-Path:".to_owned() };
+        if decodes {
+            curl(404, &post)?;
+        }
+        let sent = header(&format!("{place}/{claims}"));
+        let held = curl(201, &[&post[..], &["-H", sent.as_str()][..]].concat())?.json()?;
         let claim = format!("{place}/{claims}/{}", held["claim"].as_str().context("a claim id")?);
         ensure!(curl(200, &[&format!("{node}{claim}")])?.json()?["state"] == "held");
-        curl(204, &["-XDELETE", &format!("{endpoint}{claim}")])?;
+        curl(204, &["-XDELETE", "-H", &header(&claim), &format!("{endpoint}{claim}")])?;
     }
     Ok(())
 }

@@ -38,7 +38,7 @@ async fn a_new_cluster_has_every_feature_while_a_member_is_down() -> Result<()> 
         "config retention --versions 5 --yes",
         "config erase old/a --yes",
         "config release create app/",
-        "session end s",
+        "session end s --now",
     ] {
         shell.text(&Vec::from_iter(command.split(' ')))?;
     }

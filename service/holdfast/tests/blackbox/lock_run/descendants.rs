@@ -91,7 +91,7 @@ async fn a_lock_that_was_lost_is_not_granted_again_during_its_lock_delay() -> Re
     ensure!(program.output(free).await?.status.success());
     let mut run = program.start([&free[..6], &["sh", "-c", script]].concat())?;
     let fencing_token = run.line().await?.split_once(' ').context("two words")?.1.parse()?;
-    let request = ForceReleaseRequest { fencing_token, reason: "test".to_owned() };
+    let request = ForceReleaseRequest { fencing_token, reason: "test".to_owned(), now: false };
     client.force_release("default", "delayed", &request).await?;
     let output = program.output(free).await?;
     ensure!(output.status.code() == Some(120) && texts(&output).1.contains("lock delay"), "{output:?}");

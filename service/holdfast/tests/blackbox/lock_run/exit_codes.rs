@@ -85,7 +85,8 @@ async fn a_force_released_lock_is_121_and_the_command_is_dead() -> Result<()> {
     let line = run.line().await?;
     let (pid, token) = line.split_once(' ').context("two words")?;
     let mut command = WatchedProcess::new(pid)?;
-    let request = ForceReleaseRequest { fencing_token: token.parse()?, reason: "test".to_owned() };
+    let request =
+        ForceReleaseRequest { fencing_token: token.parse()?, reason: "test".to_owned(), now: false };
     Client::new(cluster.endpoints())?.force_release("default", "lost", &request).await?;
     ensure!(run.exit_code().await? == 121);
     command.died_at().await?;

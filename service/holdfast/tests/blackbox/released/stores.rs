@@ -74,7 +74,7 @@ fn pass_locks_on(release: Fixture, cluster: &Cluster) -> Result<()> {
     let shell = Shell::at(&cluster.endpoints())?;
     let revision = last_revision(&release.exchanges()?)?;
     for part in ["snapshot", "log"] {
-        shell.text(&["session", "end", &format!("{part}-one")])?;
+        shell.text(&["session", "end", &format!("{part}-one"), "--now"])?;
         let holder = &shell.json(&["lock", "get", &format!("{part}-exclusive")])?["holders"][0];
         ensure!(holder["session"] == json!(format!("{part}-two")), "{holder}");
         ensure!(Some(revision) < holder["fencing_token"].as_u64(), "{holder} after revision {revision}");

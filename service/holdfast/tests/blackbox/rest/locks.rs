@@ -74,7 +74,7 @@ async fn a_forced_release_needs_the_token_of_the_hold() {
     for node in fixture.both().await {
         let lock = format!("{LOCKS}/forced-{}", node.via);
         let force = |token: u64| {
-            let body = json!({ "fencing_token": token, "reason": "its pod is gone" });
+            let body = json!({ "fencing_token": token, "reason": "its pod is gone", "now": true });
             raw_request("POST", format!("{lock}/force-release")).json(&body)
         };
         node.send(force(1)).await.rejected(412, "token-mismatch");
@@ -118,7 +118,7 @@ async fn a_lock_delay_blocks_grants_after_a_loss() {
         node.send(raw_request("PUT", format!("/v1/sessions/{session}")).json(&body)).await.expect(201);
         let held = raw_request("PUT", format!("{lock}/claims/a")).json(&json!({ "session": session }));
         let token = node.send(held).await.expect(201).value()["fencing_token"].clone();
-        let force = json!({ "fencing_token": token, "reason": "a test" });
+        let force = json!({ "fencing_token": token, "reason": "a test", "now": true });
         node.send(raw_request("POST", format!("{lock}/force-release")).json(&force)).await.expect(200);
         let try_it = raw_request("PUT", format!("{lock}/claims/b")).json(&json!({ "ttl_ms": 600_000 }));
         let rejected = node.send(try_it).await.rejected(409, "lock-held");

@@ -14,6 +14,7 @@ mod ephemeral;
 mod equivalence;
 mod erasing;
 pub(crate) mod fixture;
+mod forced;
 mod fuzz;
 mod headers;
 mod history;

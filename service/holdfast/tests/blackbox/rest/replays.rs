@@ -102,6 +102,7 @@ async fn namespaces_and_forced_releases_are_replayed() {
             keyed(raw_request("POST", format!("{lock}/force-release")).json(&body), "forced")
         };
         let forced = node.send(force("a test")).await.expect(200);
+        node.send(raw_request("DELETE", format!("{lock}/claims/a"))).await.expect(204);
         let next = node.send(raw_request("PUT", format!("{lock}/claims/b")).json(&own)).await.expect(201);
         assert_eq!(replayed_parts(&other_node.send(force("a test")).await), replayed_parts(&forced));
         node.send(force("another reason")).await.rejected(422, "idempotency-key-reused");

@@ -31,8 +31,13 @@ async fn a_task_ahead_does_not_hide_a_deadlock_with_another_session() -> Result<
     let other = client.session(WAIT).start().await?;
     let acquire = |name, session| client.lock("default", name).session(session).wait(WAIT).acquire();
     let a = acquire("a", &own).await?;
-    let b = acquire("b", &other).await?;
-    let rival = tokio::spawn(acquire("a", &other));
+    let outer = acquire("b", &other);
+    let inner = acquire("a", &other);
+    let rival = tokio::spawn(async move {
+        let b = Box::pin(outer).await?;
+        Box::pin(inner).await?.release().await?;
+        b.release().await
+    });
     poll("the rival's claim", WAIT, async || {
         match client.get_lock_status("default", "a", &ReadQuery::default()).await {
             Ok(status) if status.value.lock.queue.len() == 1 => Polled::Ready(()),
@@ -45,8 +50,7 @@ async fn a_task_ahead_does_not_hide_a_deadlock_with_another_session() -> Result<
     let refused = acquire("b", &own).await.err().and_then(|error| error.code());
     assert_eq!(refused, Some(ErrorCode::WouldDeadlock));
     a.release().await?;
-    rival.await??.release().await?;
-    b.release().await?;
+    rival.await??;
     ensure!(ahead.await??.is_held());
     Ok(())
 }

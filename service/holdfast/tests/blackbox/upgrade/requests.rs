@@ -295,8 +295,13 @@ async fn locks(api: &NodeApi) -> Result<()> {
     let third = api.granted_after(LOCK, post(LONG_WAIT_MS), api.delete(&claim("second"))).await?;
     ensure!(first < token(&second)? && token(&second)? < token(&third)?, "{first}, {second}, {third}");
     rejected(guarded(first), 412, "stale-token").await?;
-    let force = json!({ "fencing_token": token(&third)?, "reason": "a test" });
-    shows(api.post(&format!("{LOCK}/force-release")).json(&force), "/claim", third["claim"].clone()).await?;
+    let force = |body: &Value| api.post(&format!("{LOCK}/force-release")).json(body);
+    let mut body = json!({ "fencing_token": token(&third)?, "reason": "a test", "now": true });
+    // A node of the previous release refuses the field, and has only that behaviour.
+    if send(force(&json!({ "fencing_token": first, "reason": "a test", "now": true }))).await?.status == 400 {
+        body = json!({ "fencing_token": token(&third)?, "reason": "a test" });
+    }
+    shows(force(&body), "/claim", third["claim"].clone()).await?;
 
     let keyed = || post(0).header(IDEMPOTENCY_KEY, api.unique("claim"));
     let fourth = token(&expect(keyed(), 201).await?)?;

@@ -60,7 +60,7 @@ impl Service {
             open.map_err(|_| ServiceError::unknown("the leader changed; the claim stays queued", true))?;
         let Some(open) = open else { return Ok(false) };
         if *is_own_session {
-            open.renew(session);
+            open.renew(session, self.received_at_ms());
         }
         self.waits.open(wait.claim.clone(), *id, open);
         Ok(true)

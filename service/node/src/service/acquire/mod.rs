@@ -7,6 +7,7 @@
 //! A wait whose caller may no longer renew its session is cancelled, unless the claim was granted first.
 
 mod leader;
+mod provisional;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -46,6 +47,8 @@ pub enum Acquisition {
     WithHold(Acquire, u64),
     /// One of the others, with the claims of its session that are not released while it waits.
     Holding(Box<Self>, BTreeSet<ClaimId>),
+    /// Like [`Self::WithHold`], and its grant must be confirmed.
+    Provisional(Acquire, u64),
 }
 
 /// The state of a claim that has not ended.
@@ -106,10 +109,12 @@ impl Acquisition {
     /// Returns its session, unless it makes one of its own.
     pub fn session_mut(&mut self) -> Option<&mut SessionId> {
         match self {
-            Self::Claim(acquire) | Self::WithHold(acquire, _) => match &mut acquire.owner {
-                ClaimOwner::Session(id) => Some(id),
-                ClaimOwner::OwnSession { .. } => None,
-            },
+            Self::Claim(acquire) | Self::WithHold(acquire, _) | Self::Provisional(acquire, _) => {
+                match &mut acquire.owner {
+                    ClaimOwner::Session(id) => Some(id),
+                    ClaimOwner::OwnSession { .. } => None,
+                }
+            }
             Self::Set(acquire) => Some(&mut acquire.session),
             Self::Holding(inner, _) => inner.session_mut(),
         }
@@ -118,7 +123,9 @@ impl Acquisition {
     /// Returns the claim; for a lock set, the one that stands for the whole set.
     pub fn claim(&self) -> ClaimRef {
         match self {
-            Self::Claim(acquire) | Self::WithHold(acquire, _) => acquire.claim.clone(),
+            Self::Claim(acquire) | Self::WithHold(acquire, _) | Self::Provisional(acquire, _) => {
+                acquire.claim.clone()
+            }
             Self::Set(acquire) => ClaimRef::lock_set(acquire.namespace.clone(), acquire.claim.clone()),
             Self::Holding(inner, _) => inner.claim(),
         }
@@ -128,7 +135,7 @@ impl Acquisition {
     pub fn locks(&self) -> Vec<LockRef> {
         let claim = self.claim();
         match self {
-            Self::Claim(_) | Self::WithHold(..) => vec![claim.lock],
+            Self::Claim(_) | Self::WithHold(..) | Self::Provisional(..) => vec![claim.lock],
             Self::Set(set) => set.locks.keys().map(|name| claim.of_lock(name).lock).collect(),
             Self::Holding(inner, _) => inner.locks(),
         }
@@ -139,6 +146,7 @@ impl Acquisition {
         match self {
             Self::Claim(Acquire { label, .. })
             | Self::WithHold(Acquire { label, .. }, _)
+            | Self::Provisional(Acquire { label, .. }, _)
             | Self::Set(AcquireSet { label, .. }) => label,
             Self::Holding(inner, _) => inner.label(),
         }
@@ -150,6 +158,10 @@ impl Acquisition {
             Self::WithHold(acquire, min_hold_ms) => {
                 Command::Lock(LockCommand::Acquire { acquire: acquire.clone(), min_hold_ms: *min_hold_ms })
             }
+            Self::Provisional(acquire, min_hold_ms) => Command::Lock(LockCommand::AcquireProvisionally {
+                acquire: acquire.clone(),
+                min_hold_ms: *min_hold_ms,
+            }),
             Self::Set(acquire) => Command::AcquireSet(acquire.clone()),
             Self::Holding(inner, claims) => {
                 Command::Holding { claims: claims.clone(), command: Box::new(inner.command()) }
@@ -162,6 +174,7 @@ impl Acquisition {
         let if_held = match self {
             Self::Claim(Acquire { if_held, .. })
             | Self::WithHold(Acquire { if_held, .. }, _)
+            | Self::Provisional(Acquire { if_held, .. }, _)
             | Self::Set(AcquireSet { if_held, .. }) => if_held,
             Self::Holding(inner, _) => return inner.wait(),
         };
@@ -171,11 +184,22 @@ impl Acquisition {
         }
     }
 
+    /// Returns it with a grant that must be confirmed. A lock set always has an id that its client knows.
+    fn provisional(self) -> Self {
+        match self {
+            Self::Claim(acquire) => Self::Provisional(acquire, 0),
+            Self::WithHold(acquire, min_hold_ms) => Self::Provisional(acquire, min_hold_ms),
+            Self::Holding(inner, claims) => Self::Holding(Box::new(inner.provisional()), claims),
+            Self::Set(_) | Self::Provisional(..) => self,
+        }
+    }
+
     /// Shortens the time for which the leader keeps the claim queued without a request.
     fn limit_unattended_wait(&mut self) {
         let if_held = match self {
             Self::Claim(Acquire { if_held, .. })
             | Self::WithHold(Acquire { if_held, .. }, _)
+            | Self::Provisional(Acquire { if_held, .. }, _)
             | Self::Set(AcquireSet { if_held, .. }) => if_held,
             Self::Holding(inner, _) => return inner.limit_unattended_wait(),
         };
@@ -188,8 +212,13 @@ impl Acquisition {
     const fn own_ttl_ms(&self) -> Option<u64> {
         match self {
             Self::Claim(Acquire { owner: ClaimOwner::OwnSession { ttl_ms }, .. })
-            | Self::WithHold(Acquire { owner: ClaimOwner::OwnSession { ttl_ms }, .. }, _) => Some(*ttl_ms),
-            Self::Claim(_) | Self::WithHold(..) | Self::Set(_) | Self::Holding(..) => None,
+            | Self::WithHold(Acquire { owner: ClaimOwner::OwnSession { ttl_ms }, .. }, _)
+            | Self::Provisional(Acquire { owner: ClaimOwner::OwnSession { ttl_ms }, .. }, _) => Some(*ttl_ms),
+            Self::Claim(_)
+            | Self::WithHold(..)
+            | Self::Provisional(..)
+            | Self::Set(_)
+            | Self::Holding(..) => None,
         }
     }
 }
@@ -243,15 +272,22 @@ impl Service {
         self.acquire_within(caller, acquisition, wait).await
     }
 
-    /// Like [`Self::acquire`], for a claim whose id its client does not know. If this node fails, the leader ends it soon.
+    /// Like [`Self::acquire`], for a claim whose id its client does not know. If this node fails, the leader ends it soon,
+    /// even if it was granted meanwhile.
     pub async fn acquire_once(
         &self,
         caller: &Caller,
         mut acquisition: Acquisition,
     ) -> Result<Revised<Acquired>> {
-        let (wait, _) = acquisition.wait();
+        let (wait, keep_waiting) = acquisition.wait();
         acquisition.limit_unattended_wait();
-        self.acquire_within(caller, acquisition, wait).await
+        let provisional = acquisition.clone().provisional();
+        let is_provisional =
+            !wait.is_zero() && !keep_waiting && self.raft.has_level_for(&provisional.command());
+        let claim = acquisition.claim();
+        let acquired =
+            self.acquire_within(caller, if is_provisional { provisional } else { acquisition }, wait).await?;
+        if is_provisional { self.confirm_grant(caller, claim, acquired).await } else { Ok(acquired) }
     }
 
     async fn acquire_within(

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use holdfast_core::domain::Level;
 use holdfast_core::{NodeId, Revision};
 use holdfast_peer::CallChannel;
 use holdfast_raft::{ForwardError, Handle};
@@ -33,6 +34,8 @@ const BULK_BYTES_MAX: usize = 4 << 20;
 const GATHER_YIELDS_MAX: usize = 16;
 /// Renewals without a response are repeated on the control connection after this time.
 const RENEWAL_REPEAT_DELAY: Duration = Duration::from_millis(250);
+/// The level from which the leader recognizes such a copy.
+const LEVEL_OF_RENEWALS: Level = Level(7);
 
 /// A kind of work with a queue of its own.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -188,7 +191,12 @@ impl LeaderLink {
             }];
         }
         let request_ids = request_ids.into_iter().flatten().collect();
-        let response = self.exchange(lane, &ForwardedCall::Batch { operations, request_ids }).await;
+        let call = if lane == Lane::Lease && self.raft.cluster_level() >= LEVEL_OF_RENEWALS {
+            ForwardedCall::Renewals { id: rand::random(), operations, request_ids }
+        } else {
+            ForwardedCall::Batch { operations, request_ids }
+        };
+        let response = self.exchange(lane, &call).await;
         for (at, result) in results.into_iter().enumerate() {
             let forwarded = response.as_ref().map_err(|error| *error).and_then(|batch| {
                 let encoded = batch.results.get(if is_shared { 0 } else { at });

@@ -17,6 +17,7 @@
 mod batching;
 #[cfg(test)]
 mod golden_test;
+mod receipts;
 mod serve;
 #[cfg(test)]
 mod wire_test;
@@ -35,12 +36,13 @@ use serde::{Deserialize, Serialize};
 
 pub(super) use self::batching::Lane;
 use self::batching::LeaderLink;
+use self::receipts::Receipts;
 use self::serve::Remainders;
 use crate::service::route::{Effect, Executor};
 use crate::service::{Caller, Result, Service, ServiceError};
 use crate::service::{
-    acquire, browse, cluster, etcd, history, holds, kv, locks, namespaces, prefix, read, report, schema,
-    sessions, write,
+    acquire, browse, cluster, etcd, force, history, holds, kv, locks, namespaces, prefix, read, report,
+    schema, sessions, write,
 };
 
 pub(super) const NO_RESPONSE: &str = "the request was forwarded to the leader, but no response arrived";
@@ -111,7 +113,7 @@ operations! {
     7 => acquire::RenewWait,
     8 => acquire::EndWait,
     9 => acquire::DropWait,
-    10 => locks::ForceRelease,
+    10 => force::ForceRelease,
     11 => cluster::ChangeMembers,
     12 => cluster::TransferLeader,
     13 => cluster::RebuildMember,
@@ -163,6 +165,8 @@ operations! {
     65 => browse::BrowseSessions,
     66 => browse::InspectSession,
     67 => browse::ListMembers,
+    70 => force::Revoke,
+    71 => force::RevokeSession,
 }
 
 /// Succeeds if the node is a leader that serves requests.
@@ -192,6 +196,8 @@ enum ForwardedCall {
     Batch { operations: Vec<Bytes>, request_ids: Vec<String> },
     /// Asks for the next chunk of a response.
     Remainder(u64),
+    /// From level 7, a batch of renewals. Its copies have the same random id.
+    Renewals { id: u64, operations: Vec<Bytes>, request_ids: Vec<String> },
 }
 
 /// The response to one peer call: a part of an encoded [`BatchResults`].
@@ -274,6 +280,7 @@ pub(crate) struct Forwarder {
     /// to its successor.
     link: Mutex<Option<Arc<LeaderLink>>>,
     remainders: Remainders,
+    receipts: Receipts,
 }
 
 impl Service {

@@ -66,18 +66,26 @@ impl Service {
         let remainders = &self.forwarder.remainders;
         let response = match postcard::from_bytes(payload).ok()? {
             ForwardedCall::Batch { operations, request_ids } => {
-                // A follower matches results to operations by position. Running them concurrently lets writes share a commit.
-                let running: FuturesOrdered<_> =
-                    operations.iter().map(|operation| dispatch(self, operation)).collect();
-                let results = running.collect().await;
-                for request_id in request_ids {
-                    tracing::debug!(request_id, node = %self.node_id, "forwarded request completed");
-                }
-                encode(&BatchResults { revision: self.revision(), results })
+                self.serve_batch(operations, request_ids).await
+            }
+            ForwardedCall::Renewals { id, operations, request_ids } => {
+                let batch = self.serve_batch(operations, request_ids);
+                self.forwarder.receipts.execute(id, self.leases.now_ms(), batch).await
             }
             ForwardedCall::Remainder(id) => remainders.take(id)?,
         };
         Some(encode(&remainders.first_chunk(response)))
+    }
+
+    async fn serve_batch(&self, operations: Vec<Bytes>, request_ids: Vec<String>) -> Bytes {
+        // A follower matches results to operations by position. Running them concurrently lets writes share a commit.
+        let running: FuturesOrdered<_> =
+            operations.iter().map(|operation| dispatch(self, operation)).collect();
+        let results = running.collect().await;
+        for request_id in request_ids {
+            tracing::debug!(request_id, node = %self.node_id, "forwarded request completed");
+        }
+        encode(&BatchResults { revision: self.revision(), results })
     }
 }
 

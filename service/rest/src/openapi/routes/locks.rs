@@ -198,7 +198,7 @@ fn hold_routes() -> [Route; 3] {
 
 fn lock_routes() -> Vec<Route> {
     let lock = "/v1/namespaces/{namespace}/locks/{lock}";
-    let force = ForceReleaseRequest { fencing_token: 812, reason: "the holder hangs".to_owned() };
+    let force = ForceReleaseRequest { fencing_token: 812, reason: "the holder hangs".to_owned(), now: false };
     let events = Route::get("/v1/namespaces/{namespace}/locks/{lock}/events", "watchLock", "Watch a lock")
         .needs("read locks")
         .about(
@@ -251,14 +251,15 @@ fn lock_routes() -> Vec<Route> {
         )
         .about(
             "For administrators, when a holder is stuck. The fencing token identifies one grant, so a later \
-             holder is never released by mistake. It also lifts the hold that has this token.",
+             holder is never released by mistake. It also lifts the hold that has this token. The claim ends at \
+             once, but without `now`, the lock stays closed for the holder's TTL, or until the holder releases it.",
         )
         .administers()
         .needs("break locks")
         .takes::<ForceReleaseRequest>(sent(&force))
         .asks_the_leader()
         .replays()
-        .errors(&[ErrorCode::TokenMismatch])
+        .errors(&[ErrorCode::TokenMismatch, ErrorCode::NotCaughtUp])
         .response::<ForceReleaseView>(
             200,
             "The holder's claim was ended, or the hold was lifted.",

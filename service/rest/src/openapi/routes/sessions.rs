@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use holdfast_api::ErrorCode;
 use holdfast_api::query::{EventsQuery, ListQuery};
 use holdfast_api::sessions::{
-    KeepaliveView, KeepalivesRequest, KeepalivesView, SessionList, SessionRequest, SessionView,
+    ForceEndRequest, ForceEndView, KeepaliveView, KeepalivesRequest, KeepalivesView, SessionList,
+    SessionRequest, SessionView,
 };
 use holdfast_api::watch::{SessionChange, SessionStateEvent};
 
@@ -95,6 +96,20 @@ pub(super) fn routes() -> Vec<Route> {
             .needs("owner")
             .queries::<holdfast_api::query::EndSessionQuery>(&[]).asks_the_leader()
             .empty_response(204, "The session was ended, or had already ended."),
+        Route::post("/v1/sessions/{session}/force-end", "forceEndSession", "End the session of another client")
+            .needs("owner")
+            .about(
+                "The session ends at once. Without `now`, its locks stay closed for its TTL, or until its client \
+                 releases them or deletes the session.",
+            )
+            .may_take::<ForceEndRequest>(sent(&ForceEndRequest::default()))
+            .asks_the_leader()
+            .errors(&[ErrorCode::NotCaughtUp])
+            .response::<ForceEndView>(
+                200,
+                "The session was ended, or had already ended.",
+                &[("force_end", r#"{"opens_in_ms":15000}"#)],
+            ),
         Route::get(ALL, "listSessions", "List live sessions")
             .needs("authenticated")
             .queries::<ListQuery>(&["at_revision", "values"])

@@ -23,6 +23,7 @@ async fn session_hides_its_keys() -> Result<()> {
         ("GET", "?consistency=stale", Value::Null),
         ("GET", "/events?initial=state", Value::Null),
         ("POST", "/keepalive", Value::Null),
+        ("POST", "/force-end", json!({})),
         ("DELETE", "", Value::Null),
     ] {
         let problem = other.call(method, &format!("/sessions/hidden{path}"), body, 403).await?;

@@ -109,10 +109,11 @@ async fn store(admin: &Api, writer: &Api) -> Result<Stored> {
     for prefix in ["checked/", "unchecked/"] {
         write(admin, Method::PUT, &format!("/schema?prefix={prefix}"), schema(0).to_string()).await?;
     }
-    for name in ["crowded", "doomed", "sets"] {
+    for name in ["crowded", "doomed", "evicted", "sets"] {
         write(writer, Method::PUT, &format!("/v1/sessions/{name}"), session().to_string()).await?;
     }
-    let sets = (0..soak::amount(8, 30)).flat_map(|set| ["crowded", "doomed"].map(|session| (session, set)));
+    let sets = (0..soak::amount(8, 30))
+        .flat_map(|set| ["crowded", "doomed", "evicted"].map(|session| (session, set)));
     let sets = sets.map(|(session, set)| {
         (format!("/lock-sets/{session}-{set}"), lock_set(session, &format!("{session}/{set}")))
     });
@@ -214,6 +215,7 @@ fn table(stored: &Stored, broken_token: u64) -> Vec<(&'static str, Role, String,
         ("renewSessions", Writer, text("/v1/keepalives"), json(json!({ "sessions": (0..255).map(|n| format!("{n:0128}")).chain(["crowded".to_owned()]).collect::<Vec<_>>() }))),
         ("createSession", Writer, text("/v1/sessions/crowded"), json(session())),
         ("createSessionWithAnyId", Writer, text("/v1/sessions"), json(session())),
+        ("forceEndSession", Writer, text("/v1/sessions/evicted/force-end"), json(json!({}))),
         ("endSession", Writer, text("/v1/sessions/doomed"), none()),
     ]
 }
