@@ -6,16 +6,21 @@ use std::fmt;
 /// The distance from the backup at which a restored store starts if the clock is behind. It covers
 /// the revisions that the old store issued after the backup.
 const REVISIONS_SKIPPED: u64 = 1_000_000_000;
-/// More revisions than any store issues in a second. Two restores of one backup, a second apart,
-/// start this far apart.
-const REVISIONS_PER_SECOND: u64 = 1 << 20;
-/// The step by which the clock is put forward for a store that is ahead of it: about a year.
+/// The first rate of the revision clock, which no store can reach. It would give revisions of 15 digits in 2028, and Lua's JSON
+/// rounds those.
+const FAST_PER_SECOND: u64 = 1 << 20;
+/// The rate from 1 April 2027 on, which keeps revisions at 14 digits until 2039. A leader must hold its store to it.
+const SLOW_PER_SECOND: u64 = 1 << 16;
+/// That date, in milliseconds since the start of 2025.
+const SLOW_FROM_MS: u64 = 820 * 86_400_000;
+/// The step by which the clock is put forward for a store that is ahead of it.
 const REVISIONS_PER_ERA: u64 = 1 << 45;
 
 /// Returns the revision that stands for a time in milliseconds since the start of 2025.
 const fn by_clock(since_2025_ms: u64) -> u64 {
-    let whole = (since_2025_ms / 1_000).saturating_mul(REVISIONS_PER_SECOND);
-    whole.saturating_add(since_2025_ms % 1_000 * REVISIONS_PER_SECOND / 1_000)
+    let slow_ms = since_2025_ms.saturating_sub(SLOW_FROM_MS);
+    ((since_2025_ms - slow_ms) * FAST_PER_SECOND).saturating_add(slow_ms.saturating_mul(SLOW_PER_SECOND))
+        / 1_000
 }
 
 /// A point in the store's history. It stays below 2^53, so that JSON carries it as a number.
@@ -74,6 +79,12 @@ impl Revision {
     #[must_use]
     pub fn by_clock(unix_ms: i64) -> Self {
         Self(by_clock(Self::since_2025_ms(unix_ms)))
+    }
+
+    /// Returns the revisions that a store may issue in a second at this Unix time in milliseconds, so that it stays behind the clock.
+    #[must_use]
+    pub fn rate_max(unix_ms: i64) -> u64 {
+        if Self::since_2025_ms(unix_ms) < SLOW_FROM_MS { FAST_PER_SECOND } else { SLOW_PER_SECOND }
     }
 
     /// Converts a Unix time to the milliseconds since the start of 2025. A clock before that has no effect.
@@ -136,7 +147,7 @@ impl fmt::Display for FencingToken {
 
 #[cfg(test)]
 mod tests {
-    use super::{REVISIONS_PER_SECOND, REVISIONS_SKIPPED, Revision};
+    use super::{FAST_PER_SECOND, REVISIONS_SKIPPED, Revision};
 
     fn first(backup: u64, since_2025_ms: u64, at_least: u64) -> Option<u64> {
         let backup = Revision::new(backup);
@@ -147,15 +158,15 @@ mod tests {
     #[test]
     fn a_restored_history_begins_above_whichever_is_the_highest() {
         assert_eq!(first(812, 0, 0), Some(812 + REVISIONS_SKIPPED));
-        assert_eq!(first(812, 60_000_000, 0), Some(60_000 * REVISIONS_PER_SECOND));
+        assert_eq!(first(812, 60_000_000, 0), Some(60_000 * FAST_PER_SECOND));
         assert_eq!(first(812, 60_000_000, 1 << 40), Some(1 << 40));
     }
 
     #[test]
     fn a_millisecond_sets_two_restores_of_one_backup_apart() {
         let at = |ms| first(812, ms, 0).unwrap();
-        assert_eq!(at(60_000_001) - at(60_000_000), REVISIONS_PER_SECOND / 1_000);
-        assert_eq!(at(60_001_000) - at(60_000_000), REVISIONS_PER_SECOND);
+        assert_eq!(at(60_000_001) - at(60_000_000), FAST_PER_SECOND / 1_000);
+        assert_eq!(at(60_001_000) - at(60_000_000), FAST_PER_SECOND);
     }
 
     #[test]
@@ -175,9 +186,27 @@ mod tests {
         // The same backup, an older one, and one of the restored store.
         for (backup, taken) in [(1 << 50, 60_000_000), ((1 << 50) - 900, 50_000_000), (first + 7, 61_000_500)]
         {
-            assert_eq!(at(backup, taken, 61_001_000), Some(first + REVISIONS_PER_SECOND));
+            assert_eq!(at(backup, taken, 61_001_000), Some(first + FAST_PER_SECOND));
         }
         assert_eq!(at(812, 60_000_000, 61_000_000), None);
+    }
+
+    /// Milliseconds since the start of 2025.
+    const MAY_2027: u64 = 850 * 86_400_000;
+    const JUNE_2027: u64 = 881 * 86_400_000;
+    const END_OF_2038: u64 = 5_113 * 86_400_000;
+
+    #[test]
+    fn a_restore_in_2038_has_14_digits() {
+        assert_eq!(first(812, END_OF_2038, 0).unwrap().to_string().len(), 14);
+        assert!(first(812, MAY_2027, 0) < first(812, MAY_2027 + 1, 0));
+    }
+
+    #[test]
+    fn a_restore_stays_above_a_store_that_was_restored_by_the_fast_clock_after_its_end() {
+        let backup = Revision::new(MAY_2027 / 1_000 * FAST_PER_SECOND + 812);
+        let first = Revision::of_restore_ahead(backup, MAY_2027 + 60_000, JUNE_2027).unwrap();
+        assert!(first.as_u64() > JUNE_2027 / 1_000 * FAST_PER_SECOND);
     }
 
     #[test]

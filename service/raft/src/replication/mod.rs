@@ -14,3 +14,4 @@ mod peers_test;
 pub(crate) mod proposer;
 pub(crate) mod read_index;
 pub(crate) mod retention;
+mod revision_rate;

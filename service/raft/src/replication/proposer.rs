@@ -11,6 +11,7 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::time::UNIX_EPOCH;
 
 use bytes::Bytes;
 use holdfast_core::domain::Applied;
@@ -22,6 +23,7 @@ use openraft::raft::WriteResult;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 
+use crate::replication::revision_rate::{RevisionRate, revisions_of};
 use crate::types::{ApplyResponse, LeaderId, ProposalBytes, TypeConfig};
 use crate::{HoldfastRaft, ProposeError};
 
@@ -42,6 +44,7 @@ const IDLE_YIELDS_MAX: usize = 3;
 pub(crate) struct Proposer {
     queue: Mutex<ProposalQueue>,
     window: BatchWindow,
+    rate: RevisionRate,
     /// Notified when a proposal is queued.
     pub(crate) queued: Notify,
 }
@@ -212,6 +215,7 @@ impl Drop for PendingProposal<'_> {
 /// Appends the next group, and delivers its results.
 async fn write_group(proposer: Arc<Proposer>, raft: HoldfastRaft) {
     proposer.window.wait(GROUP_LIMITS).await;
+    proposer.rate.wait().await;
     proposer.gather().await;
     let group = proposer.next_group();
     let bytes = group.iter().map(|queued| queued.proposal.len()).sum();
@@ -226,17 +230,23 @@ async fn write_group(proposer: Arc<Proposer>, raft: HoldfastRaft) {
             raft.write(ProposalBytes(proposal)).with_leader(LeaderId { term, node_id }).responder(responder);
         // Without a yield, so that openraft finds the whole group and merges it. An error drops the responder.
         let _ = tokio::task::unconstrained(write.into_future()).await;
-        pending.push((response, result));
+        pending.push((response, result, term));
     }
     proposer.pass_on(&raft);
 
-    for (response, result) in pending {
+    let unix_ms =
+        UNIX_EPOCH.elapsed().map_or(0, |since| i64::try_from(since.as_millis()).unwrap_or(i64::MAX));
+    for (response, result, term) in pending {
         let result = match result.await {
             Ok(written) => Ok(written.map(Into::into)),
             Err(_) => Err(Fatal::Stopped),
         };
+        let outcome = outcome(result);
+        if let Ok(applied) = &outcome {
+            proposer.rate.count(term, revisions_of(applied), unix_ms);
+        }
         // The caller may have gone.
-        let _ = response.send(outcome(result));
+        let _ = response.send(outcome);
     }
 }
 
