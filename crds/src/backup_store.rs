@@ -83,12 +83,23 @@ pub struct FromBackup {
     /// made, and only once: otherwise fencing tokens can repeat.
     #[serde(default, rename = "move", skip_serializing_if = "std::ops::Not::not")]
     pub is_move: bool,
+    /// Makes an independent copy, as for a drill. It replaces no cluster, so the source
+    /// can go on. A recovery ignores it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub copy: bool,
+    /// Checks whose failure does not stop the restore: `primary` if a majority of the
+    /// old voters responds, and `successor` if the old cluster has one. The new cluster
+    /// then retires the one that it meets.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 2), inner(regex(pattern = "^(primary|successor)$")))]
+    pub ignore: Vec<String>,
     /// Allows the backup of an encrypted cluster to be restored without `spec.encryption`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub plaintext: bool,
     /// Seconds for which the new cluster grants no session or lock, so that the leases
-    /// of the old one run out. Defaults to the longest TTL plus lock delay among the
-    /// backup's sessions, and at least the cluster's `max-ttl` or else 30; with `move`, to 0.
+    /// of the old one run out. Defaults to the longest lease of the last 30 days, and at
+    /// least the cluster's `max-ttl` or else 600; with `move` or `copy`, to 0. The leases of an
+    /// etcd snapshot go on only with 0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0, max = 2_592_000))]
     pub quiet_seconds: Option<i32>,

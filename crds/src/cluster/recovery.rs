@@ -19,11 +19,16 @@ pub struct RecoverySpec {
     #[schemars(length(max = 64))]
     pub confirm: Option<String>,
     /// Seconds for which the new cluster grants no session or lock. Defaults to the
-    /// longest TTL plus lock delay among the recovered sessions, and at least the
-    /// cluster's `max-ttl` or else 30.
+    /// longest lease of the last 30 days, and at least the cluster's `max-ttl`, or
+    /// else 30 from a survivor and 600 from a backup.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0, max = 2_592_000))]
     pub quiet_seconds: Option<i32>,
+    /// Checks whose failure does not stop the recovery: `primary` if a majority of the
+    /// old voters responds, and `successor` if the old cluster has one.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 2), inner(regex(pattern = "^(primary|successor)$")))]
+    pub ignore: Vec<String>,
     /// Key of a Secret in the same namespace with the age identity file for an
     /// encrypted backup.
     #[serde(skip_serializing_if = "Option::is_none")]

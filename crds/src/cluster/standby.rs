@@ -100,7 +100,7 @@ pub struct PromoteSpec {
     #[schemars(length(max = 6), inner(regex(pattern = "^(access|apis|grants|trust|primary|newest)$")))]
     pub ignore: Vec<String>,
     /// Seconds for which a forced promotion grants no session or lock. Defaults to the
-    /// longest TTL plus lock delay among the copied sessions, and at least the
+    /// longest lease of the last 30 days, and at least the
     /// cluster's `max-ttl` or else 30.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0, max = 2_592_000))]

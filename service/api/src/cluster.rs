@@ -195,6 +195,7 @@ pub struct MemberProblem {
     pub id: NodeId,
     /// `disk`, `apply`, `commit` or `replication` for a stalled member; `space` for another member's nearly full disk; `certificate` for a failed TLS
     /// handshake; `clock` for a clock that differs from the responding node's, and `settings` for a flag that does, or that is unsafe;
+    /// `overlap` for a replaced cluster that has served after the quiet period;
     /// `erase` for erased values that a member has failed to remove from its files;
     /// `etcd` or `zookeeper` for a port that serves no client; `predecessor` for a replaced cluster that may still
     /// serve; `version` for a release that cannot run beside the responding node's. Later versions may add causes.

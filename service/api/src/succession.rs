@@ -14,7 +14,7 @@ pub struct PredecessorView {
     pub cluster_id: String,
     /// Whether it was replaced by plan, so that its sessions went on and no write was lost.
     pub kept_sessions: bool,
-    /// Whether a copy of it was restored, which does not retire it.
+    /// Whether it was replaced by a restore or a recovery.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub restored: bool,
     /// Whether the responding node knows that it is retired: it has a successor, or has confirmed that since the node's start.
@@ -86,7 +86,7 @@ pub struct SuccessionView {
 pub struct ReplacedNotice {
     /// Id of the replaced cluster.
     pub cluster_id: String,
-    /// After a forced switch: the other successors of that cluster are replaced too, if their revision is below this one.
+    /// Without a handover: the other successors of that cluster are replaced too, if their first revision is below this one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub outranked_below: Option<u64>,
     /// The sender.
@@ -118,6 +118,12 @@ pub struct ReplacedView {
     /// The API address of the successor that it has named, as `host:port`. That needs the notice too.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub successor_api: Option<String>,
+    /// Whether the responding cluster has replaced the same one, and has a higher first revision than the sender.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub outranks: bool,
+    /// If the responding cluster has served until lately, the time after which all of its leases have run out.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub leases_end_in_ms: Option<u64>,
 }
 
 /// A request to name the successor of a cluster. Standbys send it.
@@ -186,7 +192,7 @@ pub struct SwitchoverRequest {
     /// Checks whose failure does not stop the switch.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub ignore: Vec<SwitchCheck>,
-    /// With `force`, the length of the quiet period. The default covers all leases that the standby knows of.
+    /// With `force`, the length of the quiet period. The default covers the longest lease of the last 30 days.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "schema", schema(maximum = 2_592_000_000_u64))]
     pub quiet_ms: Option<u64>,

@@ -90,7 +90,8 @@ pub(crate) fn describe(health: &ClusterHealth) -> (Vec<String>, Vec<String>) {
         let name = view.members.iter().find(|member| member.id == *id).map_or("node", |member| &member.name);
         format!("{name} ({id}) {detail} (reported by {})", view.name)
     };
-    let is_warning = |problem: &MemberProblem| matches!(&*problem.cause, "clock" | "settings" | "erase");
+    let is_warning =
+        |problem: &MemberProblem| matches!(&*problem.cause, "clock" | "settings" | "erase" | "overlap");
     let lines = |of_warnings: bool| {
         health.problems.iter().filter(|problem| is_warning(problem) == of_warnings).map(line).collect()
     };

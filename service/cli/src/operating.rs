@@ -35,8 +35,8 @@ pub(crate) struct RetireArgs {
 /// The flags of `holdfast cluster resume`.
 #[derive(Debug, Args)]
 pub(crate) struct ResumeArgs {
-    /// ID of the cluster, from `holdfast cluster status` [default: that of the first endpoint that
-    /// responds]
+    /// ID of the cluster, from `holdfast cluster status`. Without it, a terminal is asked to confirm
+    /// the cluster of the first endpoint that responds
     #[arg(long, value_name = "ID")]
     cluster_id: Option<String>,
     /// Confirm that no standby of that retired cluster was promoted
@@ -165,6 +165,9 @@ pub(crate) async fn resume(cluster: &ClusterClient, args: &ResumeArgs, format: F
         }
         OperatingChange::Resume
     } else if state.quiet_remaining_ms > 0 {
+        if args.cluster_id.is_none() {
+            confirm_no_old_holder(cluster, &cluster_id).await?;
+        }
         OperatingChange::EndQuietPeriod
     } else {
         return output::result(format, &state, |_| {
@@ -193,6 +196,18 @@ async fn is_retired(cluster: &ClusterClient) -> Result<bool, ClientError> {
             read => return read.map(|_| false),
         }
     }
+}
+
+/// The endpoints can lead to the successor of the cluster that was meant.
+async fn confirm_no_old_holder(cluster: &ClusterClient, cluster_id: &str) -> Result<(), Fatal> {
+    let risk = "a lock that is still held in the cluster that it has replaced then gets a second holder";
+    if confirm::is_interactive() {
+        return confirm::ask(&format!("end the quiet period of cluster {cluster_id}; {risk}")).await;
+    }
+    let why =
+        format!("this would end the quiet period of cluster {cluster_id}, and {risk}; nothing was changed");
+    let advice = format!("if no old holder is left, repeat with --cluster-id {cluster_id}");
+    Err(cluster.refused(ExitReason::Conflict, "resume the cluster", &why, &advice))
 }
 
 async fn confirm_no_successor(cluster: &ClusterClient, cluster_id: &str) -> Result<(), Fatal> {

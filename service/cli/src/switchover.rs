@@ -42,7 +42,7 @@ pub struct SwitchoverArgs {
     )]
     ignore: Vec<SwitchCheck>,
     /// Time for which a forced successor grants no session or lock: a time such as 2m, or auto for
-    /// the cluster's max-ttl (30s without one), or for a longer session that the standby has [default: auto]
+    /// the longest lease of the last 30 days, and at least the cluster's max-ttl [default: auto]
     #[arg(long, value_name = "TIME", requires = "force", value_parser = quiet_period)]
     quiet_period: Option<QuietMs>,
     /// Lower bound for the revisions and fencing tokens of a forced successor, if the clock may be wrong
@@ -85,9 +85,6 @@ pub async fn run(args: SwitchoverArgs, target: ClientTarget) -> Result<(), Fatal
     for url in &args.members {
         members.push(checked_member(&successor, url, &request).await?);
     }
-    if request.force && request.quiet_ms.is_none() {
-        warn_of_unseen_sessions(&successor).await;
-    }
     let switched = successor.client().with_attempt_timeout(ATTEMPT_TIMEOUT).switch_over(&request).await;
     let view = switched.map_err(|error| failed(&successor, &error))?.value;
     output::result(format, &view, |view| output::bytes(describe(view, members.is_empty()).as_bytes()))?;
@@ -101,17 +98,6 @@ pub async fn run(args: SwitchoverArgs, target: ClientTarget) -> Result<(), Fatal
         add(&successor, &member, &cluster_id, format).await?;
     }
     Ok(())
-}
-
-/// Warns unless a limit of TTLs makes the automatic quiet period cover every session. If the standby fails, the switch reports that.
-async fn warn_of_unseen_sessions(standby: &ClusterClient) {
-    let Ok(health) = standby.client().cluster_health().await else { return };
-    if health.value.operating.is_none_or(|state| state.max_ttl_ms.is_none()) {
-        output::warning(
-            "the cluster has no max-ttl, so the quiet period does not cover a longer session that the standby lacks; \
-             if clients may have one, pass its TTL as --quiet-period",
-        );
-    }
 }
 
 fn failed(standby: &ClusterClient, error: &ClientError) -> Fatal {
@@ -254,6 +240,9 @@ fn describe(view: &SwitchoverView, is_alone: bool) -> String {
     }
     if view.quiet_ms > 0 {
         lines.push(format!("quiet     no session or lock is granted for {}", duration::brief(view.quiet_ms)));
+        lines.extend(view.cluster_id.iter().map(|id| {
+            format!("          if no old holder is left, end it: holdfast cluster resume --cluster-id {id}")
+        }));
     }
     if view.cluster_id.is_some() && !view.checks.is_empty() {
         if is_alone {

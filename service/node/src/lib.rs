@@ -18,6 +18,7 @@ mod node;
 mod pacing;
 mod ports;
 mod ready;
+pub mod replacement;
 mod revoking;
 pub mod service;
 mod serving;

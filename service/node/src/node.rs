@@ -38,6 +38,7 @@ use crate::leases::Leases;
 use crate::metrics::{ActivityMetrics, Metrics};
 use crate::ports::{MemberListeners, MemberPorts};
 use crate::ready::silence_max;
+use crate::replacement::{self, OldClusters};
 use crate::service::{Apis, DenialLog, Forwarder, Service};
 use crate::standby::{self, Following};
 use crate::waits::Waits;
@@ -117,6 +118,7 @@ impl Node {
         manage_volume(&config, &data)?;
         let checked = Arc::clone(&data);
         blocking_step(&config, move |config| crate::access_mode::check(config, &checked)).await?;
+        OldClusters::ask_before_start(data.root(), &config.api_advertised).await?;
         let identity = data.identity();
         let peer_metrics = Arc::new(PeerMetrics::default());
         let link_keys =
@@ -207,6 +209,8 @@ impl Node {
             metrics,
             gossip: gossip_snapshot,
             following: Following::default(),
+            findings: Default::default(),
+            last_lease_ms: Default::default(),
             ports,
         });
         let calls = RaftPeers::new(handle.clone(), pool, Arc::clone(&data), snapshots);
@@ -554,7 +558,8 @@ fn start_member_tasks(service: &Arc<Service>, loops: &mut JoinSet<()>) {
     loops.spawn(Arc::clone(service).advertise_etcd());
     loops.spawn(Arc::clone(service).create_tree());
     loops.spawn(Arc::clone(service).delete_containers());
-    loops.spawn(standby::retire_predecessors(Arc::clone(service)));
+    loops.spawn(replacement::retire_predecessors(Arc::clone(service)));
+    loops.spawn(replacement::forget_old_leases(Arc::clone(service)));
     loops.spawn(standby::follow_successor(Arc::clone(service)));
 
     let silence_max = silence_max(settings.election_ms_max);

@@ -73,7 +73,8 @@ impl Service {
             .raft
             .scrub_failure()
             .map(|why| ("erase", format!("still has erased values in its files: {why}")));
-        settings.into_iter().map(|detail| ("settings", detail)).chain(erase).collect()
+        let overlap = self.findings.overlap().map(|detail| ("overlap", detail));
+        settings.into_iter().map(|detail| ("settings", detail)).chain(erase).chain(overlap).collect()
     }
 
     /// Describes the certificates and the static tokens that end soon, or have ended.

@@ -2,6 +2,8 @@
 //!
 //! A standby may have been promoted by force meanwhile. It then tries to retire its old primary several times a second, so a leader
 //! that waits briefly hears from it, if the network allows. So the old primary needs no credential for the standby, and no route to it.
+//!
+//! A cluster that is cut off from all standbys and clients keeps its quorum, but may be replaced all the same. So that is an outage too.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -9,6 +11,7 @@ use std::time::Duration;
 use holdfast_core::NodeId;
 use holdfast_core::domain::{KnownStandby, RetireRight};
 use holdfast_core::limits::STANDBYS_MAX;
+use holdfast_runtime::seeded_bugs::{SeededBug, active};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -16,6 +19,8 @@ use crate::Handle;
 
 /// The time for which a leader waits.
 const WINDOW: Duration = Duration::from_secs(2);
+/// A time without any request that is this long is an outage. A standby that follows polls several times in it.
+const ISOLATION_MIN: Duration = Duration::from_secs(3);
 /// A standby counts for this long after it was last seen, in replicated milliseconds. It may be cut off, and still be promoted.
 const STANDBY_COUNTS_MS: u64 = 7 * 24 * 3_600_000;
 /// The interval at which the time of a standby that follows is recorded again.
@@ -31,6 +36,16 @@ struct Times {
     in_service_until: Option<Instant>,
     /// The end of the wait after the last outage.
     window_end: Option<Instant>,
+    /// The last request. A node that does not lead assumes that its leader gets some.
+    reached_at: Option<Instant>,
+    /// The last request that this node may have served as the leader.
+    served_at: Option<Instant>,
+}
+
+impl Times {
+    fn is_waiting(&self, now: Instant) -> bool {
+        self.in_service_until.is_none_or(|until| until < now) || self.window_end.is_some_and(|end| now < end)
+    }
 }
 
 impl Handle {
@@ -38,29 +53,47 @@ impl Handle {
     pub fn note_service(&self, outage_min: Duration) {
         let now = Instant::now();
         // Only the state of a leader is sure to be complete.
-        let may_have_standbys = self.status().leading.is_none() || self.may_have_standbys();
+        let follows = self.status().leading.is_none();
+        let may_have_standbys = follows || self.may_have_standbys();
         let mut times = self.inner.fencing.0.lock();
         if may_have_standbys && times.in_service_until.is_none_or(|until| until < now) {
             times.window_end = Some(now + WINDOW);
         }
         times.in_service_until = Some(now + outage_min);
+        if follows || times.reached_at.is_none() {
+            times.reached_at = Some(now);
+        }
+    }
+
+    /// Records that a request of a client or a standby has reached this leader.
+    pub fn note_request(&self) {
+        let may_have_standbys = self.may_have_standbys();
+        let is_retired = self.is_retired();
+        let now = Instant::now();
+        let mut times = self.inner.fencing.0.lock();
+        let was_isolated = times.reached_at.replace(now).is_some_and(|last| last + ISOLATION_MIN < now);
+        if may_have_standbys && was_isolated && !active(SeededBug::IsolationUnnoticed) {
+            times.window_end = Some(now + WINDOW);
+        }
+        if !(is_retired || (may_have_standbys && times.is_waiting(now))) {
+            times.served_at = Some(now);
+        }
+    }
+
+    /// Returns the time since this process last served a request as the leader.
+    pub fn since_service(&self) -> Option<Duration> {
+        self.inner.fencing.0.lock().served_at.map(|at| at.elapsed())
     }
 
     /// Records that this standby has just asked its primary, so that its takeover does not count as the end of an outage.
     pub fn note_takeover(&self) {
-        let times = Times { in_service_until: Some(Instant::now() + WINDOW), window_end: None };
+        let times = Times { in_service_until: Some(Instant::now() + WINDOW), ..Times::default() };
         *self.inner.fencing.0.lock() = times;
     }
 
     /// Returns whether this leader must still wait for a successor's call.
     pub(crate) fn may_be_replaced(&self) -> bool {
-        if !self.may_have_standbys() {
-            return false;
-        }
-        let now = Instant::now();
-        let times = self.inner.fencing.0.lock();
-        times.in_service_until.is_none_or(|until| until < now)
-            || times.window_end.is_some_and(|end| now < end)
+        self.may_have_standbys() && self.inner.fencing.0.lock().is_waiting(Instant::now())
     }
 
     /// A store from below the floor has no record of its standbys.

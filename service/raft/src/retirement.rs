@@ -27,6 +27,7 @@ impl Handle {
     }
 
     pub(crate) fn check_not_retired(&self) -> Result<(), ReadError> {
+        self.note_request();
         if self.is_retired() {
             return Err(ReadError::Retired);
         }

@@ -162,9 +162,13 @@ impl StoppedNode {
         let reader = LiveReader::new(&self.state);
         let mut batch = machine.batch(&reader);
         let mut created = BTreeMap::new();
+        let mut noted = None;
         self.visit_unapplied(|entry| {
             let Payload::Normal(proposal) = entry.payload else { return Ok(()) };
             let proposal = Proposal::decode(&proposal.0).map_err(io::Error::other)?;
+            if let Command::NoteLease(lease) = &proposal.command {
+                noted = noted.take().max(Some((lease.lease_ms, lease.name.clone())));
+            }
             for event in batch.apply(leader_of(&entry.log_id), &proposal).map_err(io::Error::other)?.events {
                 if let Change::SessionCreated { id, ttl_ms, .. } = event.change {
                     created.insert(id, spec_of(proposal.command.inner(), ttl_ms));
@@ -177,7 +181,8 @@ impl StoppedNode {
         drop(batch.finish());
         let succession = Succession::clone(machine.succession());
         let logged = OldLeases {
-            longest: created.into_iter().max_by_key(|(_, spec)| spec.exclusion_ms()),
+            longest: created.iter().map(|(id, spec)| OldLeases::of_session(id, spec)).chain(noted).max(),
+            is_recorded: false,
             quiet_ms: machine.operating_state().quiet_until.ms_since(machine.meta().time),
             lease_ms_max: succession.lease_ms_max,
         };

@@ -14,6 +14,7 @@ use crate::request::Context;
 // The names that every request needs. A text would be parsed and copied at each use.
 pub(crate) const CLUSTER_ID: HeaderName = HeaderName::from_static("cluster-id");
 pub(crate) const CLUSTER_REPLACES: HeaderName = HeaderName::from_static("cluster-replaces");
+pub(crate) const NODE_STATE: HeaderName = HeaderName::from_static("node-state");
 pub(crate) const REPLACED: HeaderName = HeaderName::from_static("replaced-clusters");
 pub(crate) const GUARD_CLUSTER: HeaderName = HeaderName::from_static("guard-cluster");
 pub(crate) const PREFER: HeaderName = HeaderName::from_static("prefer");

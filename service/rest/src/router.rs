@@ -229,6 +229,8 @@ async fn around(State(app): State<Arc<App>>, request: Request, next: Next) -> Re
         headers.insert(respond::CLUSTER_ID, id);
         headers.extend(replaces.map(|replaces| (respond::CLUSTER_REPLACES, replaces)));
     }
+    headers
+        .extend(app.service.node_state().map(|state| (respond::NODE_STATE, HeaderValue::from_static(state))));
     if !headers.contains_key(respond::REVISION) {
         headers.insert(respond::REVISION, HeaderValue::from(app.service.revision().as_u64()));
     }

@@ -11,6 +11,7 @@ pub mod exit;
 pub mod keys;
 pub mod log_queue;
 pub mod pki;
+pub mod plain_http;
 mod reload;
 pub mod scheduling;
 pub mod seeded_bugs;

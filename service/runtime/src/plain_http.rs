@@ -1,11 +1,11 @@
 //! HTTP without TLS, credentials, proxies or retries, for probes.
 
-use tokio_rustls::rustls::{ClientConfig, RootCertStore};
+use rustls::{ClientConfig, RootCertStore};
 
 /// Returns a new client, which follows no redirect.
-pub(crate) fn client() -> Result<reqwest::Client, String> {
+pub fn client() -> Result<reqwest::Client, String> {
     // The builder needs a TLS config even for plaintext.
-    let tls = ClientConfig::builder_with_provider(holdfast_runtime::pki::provider())
+    let tls = ClientConfig::builder_with_provider(crate::pki::provider())
         .with_safe_default_protocol_versions()
         .map_err(|error| error.to_string())?
         .with_root_certificates(RootCertStore::empty())

@@ -111,6 +111,12 @@ pub enum SeededBug {
     KeyListShortenedEarly,
     /// A restore or a forced switch grants locks at once, although it was asked for a quiet period.
     QuietPeriodSkipped,
+    /// A restore or a recovery does not ask whether the old cluster or a successor still runs.
+    RestoreIgnoresOldCluster,
+    /// The automatic quiet period covers only the sessions in the copy.
+    QuietPeriodTooShort,
+    /// A primary that nothing has reached for a while serves at once.
+    IsolationUnnoticed,
     /// A leader renews sessions until it has applied its retirement.
     RenewalDuringRetirement,
     /// A standby counts as complete up to the time at which it got a response, not that at which it asked.

@@ -16,6 +16,7 @@
 //! ├── identity        node id, name, cluster id
 //! ├── FIRST_START     only while a first start is under way
 //! ├── RESTORED        only until the first start on a restored backup
+//! ├── OLD_CLUSTERS    the same: the clusters that must not run then
 //! ├── CURRENT_STATE   the name of the live directory below state/
 //! ├── reserve         space set aside for essential operations on a full disk
 //! ├── repair/         only after `holdfast repair`: copies of what it cut off

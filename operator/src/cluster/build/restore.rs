@@ -35,10 +35,12 @@ pub fn restore_job(desired: &Desired, backup: &FromBackup) -> Job {
     let source = add_source(&mut task.pod, backup);
     task.begin(&["restore", &source]);
     task.add_backup_options(backup);
+    task.command.extend(backup.copy.then(|| "--copy".to_owned()));
+    task.ignore(&backup.ignore);
     task.add_encryption(backup.plaintext);
     // Kubernetes repeats a Job only after all of its containers have ended.
     task.pod.containers.truncate(1);
-    let mut template = task.finish(backup.quiet_seconds.or(backup.is_move.then_some(0)));
+    let mut template = task.finish(backup.quiet_seconds.or((backup.is_move || backup.copy).then_some(0)));
 
     let mut metadata = owned(&desired.identity, names::restore_job(&desired.identity.name));
     set_labels(&mut metadata, &desired.pods.overrides.labels);
@@ -71,6 +73,8 @@ pub(crate) fn recovery_pod(desired: &Desired, recovery: &RecoveryStatus, slot: S
     } else {
         task.add_encryption(false);
     }
+    let of_backup = recovery.backup.iter().flat_map(|backup| &backup.ignore);
+    task.ignore(&Vec::from_iter(spec.ignore.iter().chain(of_backup).cloned()));
     let template = task.finish(quiet_seconds(desired, recovery));
     let ObjectMeta { labels, mut annotations, .. } = template.metadata.unwrap_or_default();
     annotations.get_or_insert_default().insert(ANNOTATION_CLAIM_UID.to_owned(), claim_uid.to_owned());
@@ -132,6 +136,13 @@ impl<'a> DataTask<'a> {
             add_temporary_volume(&mut self.pod);
         } else if allows_plaintext {
             self.command.push("--plaintext".to_owned());
+        }
+    }
+
+    /// An image of 0.4.0 would refuse the flag.
+    fn ignore(&mut self, checks: &[String]) {
+        if !checks.is_empty() {
+            self.add_variable("HOLDFAST_RESTORE_IGNORE", checks.join(","));
         }
     }
 

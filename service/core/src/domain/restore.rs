@@ -40,7 +40,7 @@ pub struct Lineage {
     pub member: NodeId,
     /// Another cluster that it replaces, besides that of the backup.
     pub also_replaces: Option<String>,
-    /// The predecessors of the data that it replaces, which the backup may not know yet.
+    /// The ways to retire the clusters that it replaces, and their predecessors, which the backup may not know yet.
     pub earlier: Vec<Predecessor>,
 }
 
@@ -57,6 +57,8 @@ pub(crate) struct RestoreProgress {
 pub enum RestoreKind {
     /// The copy can be of any age.
     Backup,
+    /// The same, but the old cluster may go on, as during a drill: the new one replaces nothing.
+    Copy,
     /// The copy is the newest that is left, and the clients must go on with their credentials: static tokens stay.
     Recovery,
     /// A running standby takes over by force. It has enforced its policy until now, so all of that stays.
@@ -90,6 +92,9 @@ impl<T: Tables> Batch<'_, T> {
         if !more {
             self.entry().set_encryption_key(None)?;
             self.entry().forget_standbys()?;
+            if kind == RestoreKind::Copy {
+                self.entry().forget_predecessors()?;
+            }
             self.note_membership(&BTreeSet::from([lineage.member]))?;
         }
         Ok(more)

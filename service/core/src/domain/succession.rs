@@ -8,6 +8,7 @@
 //! A forced takeover has no handover before it. It ends all sessions, as a restore does, and the handover follows as soon as
 //! the old cluster can be reached.
 
+use std::cmp::Ordering;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
@@ -48,7 +49,7 @@ pub struct Predecessor {
     pub cluster_id: String,
     pub replacement: Replacement,
     pub contact: Contact,
-    /// The first revision of the cluster that has replaced it by force. That outranks its successors with lower revisions.
+    /// The first revision of the cluster that has replaced it without a handover. A restore before 0.5.0 has recorded none.
     pub outranked_below: Option<Revision>,
 }
 
@@ -79,12 +80,6 @@ impl Predecessor {
     fn rival_suffix(&self) -> String {
         format!(".{:08x}", crc32c::crc32c(self.cluster_id.as_bytes()))
     }
-
-    /// Returns the rank among this cluster's successors of one that has this record and is at `revision`. A forced successor keeps
-    /// the rank of its takeover, because a restore raises its revision but must not change which of two rivals stays.
-    fn rank(&self, revision: Revision) -> Revision {
-        self.outranked_below.unwrap_or(revision)
-    }
 }
 
 /// The way in which a cluster was replaced. Add variants only at the end.
@@ -94,7 +89,7 @@ pub enum Replacement {
     Planned,
     /// A standby has taken over by force.
     Forced,
-    /// A copy was restored. That can be a drill, so the cluster may be meant to go on.
+    /// A copy was restored. Without `outranked_below`, that can have been a drill, so the cluster may be meant to go on.
     Restored,
 }
 
@@ -198,11 +193,21 @@ impl Succession {
         kept.any(|predecessor| predecessor.cluster_id == cluster_id)
     }
 
+    /// Returns the first revision of this cluster's history, if that has begun by replacing another. Of two rivals, the one with the
+    /// higher rank stays, because its fencing tokens are the higher ones.
+    #[must_use]
+    pub fn rank(&self) -> Option<Revision> {
+        self.predecessors.iter().filter_map(|old| old.outranked_below).max()
+    }
+
     /// Returns the names of all that this cluster has replaced, the newest first. Besides the ids, one name stands for the other
-    /// successors of a cluster that was replaced by force: they may have begun unnoticed, so their ids are unknown.
+    /// successors of a cluster that did not hand over: they may have begun unnoticed, so their ids are unknown.
     pub fn replaced_names(&self) -> impl Iterator<Item = String> {
         self.predecessors.iter().flat_map(|old| {
-            let rivals = old.outranked_below.map(|below| format!("{RIVALS}{below}{}", old.rival_suffix()));
+            let rivals = old
+                .outranked_below
+                .and(self.rank())
+                .map(|below| format!("{RIVALS}{below}{}", old.rival_suffix()));
             std::iter::once(old.cluster_id.clone()).chain(rivals)
         })
     }
@@ -213,19 +218,28 @@ impl Succession {
         let Some(rest) = name.strip_prefix(RIVALS) else { return false };
         self.predecessors.iter().any(|old| {
             let below = rest.strip_suffix(&old.rival_suffix()).and_then(|below| below.parse().ok());
-            below.is_some_and(|below| old.rank(revision) < Revision::new(below))
+            below.is_some_and(|below| self.rank().unwrap_or(revision) < Revision::new(below))
         })
     }
 
-    /// Returns whether this cluster, at `revision`, must end because `rival` has replaced `old` by force at the revision `rival_rank`.
-    /// Of two standbys, the later one stays. A restored copy cannot call its rival, so it always ends, unless it has replaced that too.
+    /// Compares this cluster, at `revision`, with `rival`, which has replaced `old` and has the rank `rival_rank`. The lesser one
+    /// must end. Returns `None` if this is no successor of `old`.
     #[must_use]
-    pub fn yields_to(&self, rival: &str, old: &str, rival_rank: Revision, revision: Revision) -> bool {
+    pub fn compare(
+        &self,
+        rival: &str,
+        old: &str,
+        rival_rank: Revision,
+        revision: Revision,
+    ) -> Option<Ordering> {
         let find = |cluster_id: &str| self.predecessors.iter().find(|it| it.cluster_id == cluster_id);
-        let is_restored = |shared: &Predecessor| shared.replacement == Replacement::Restored;
-        find(old).is_some_and(|shared| {
-            shared.rank(revision) < rival_rank || (is_restored(shared) && find(rival).is_none())
-        })
+        let shared = find(old)?;
+        // It has no address at which it could retire its rival.
+        let is_mute = shared.replacement == Replacement::Restored && shared.outranked_below.is_none();
+        if is_mute && find(rival).is_none() {
+            return Some(Ordering::Less);
+        }
+        Some(self.rank().unwrap_or(revision).cmp(&rival_rank))
     }
 
     /// Returns the successor, if this node is to take over as that.
@@ -250,10 +264,11 @@ impl Succession {
         self.predecessors.truncate(PREDECESSORS_MAX);
     }
 
-    /// Adds a predecessor of other data as the oldest. The latest record of force prevails: it has the way to retire that cluster.
+    /// Adds a predecessor of other data as the oldest. The latest record prevails: it has the way to retire that cluster.
     fn keep_predecessor(&mut self, kept: &Predecessor) {
         let prevails = |known: &Predecessor| {
-            kept.replacement == Replacement::Forced && kept.outranked_below >= known.outranked_below
+            (kept.replacement == Replacement::Forced || kept.outranked_below.is_some())
+                && kept.outranked_below >= known.outranked_below
         };
         match self.predecessors.iter_mut().find(|known| known.cluster_id == kept.cluster_id) {
             Some(known) if prevails(known) => known.clone_from(kept),
@@ -411,6 +426,11 @@ impl<T: Tables> Entry<'_, '_, T> {
             succession.inherited.insert(0, revisions);
             succession.inherited.truncate(PREDECESSORS_MAX);
         })
+    }
+
+    /// Forgets the predecessors, so that neither a client nor a node takes this cluster for a successor.
+    pub(crate) fn forget_predecessors(&mut self) -> Result<(), Fault> {
+        self.change_succession(|succession| succession.predecessors.clear())
     }
 
     /// Forgets the standbys, which follow another log than that of a restored store.

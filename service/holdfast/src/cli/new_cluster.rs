@@ -5,17 +5,15 @@ use std::time::Duration;
 
 use clap::Args;
 use holdfast_api::duration;
-use holdfast_api::terminal::printable;
 use holdfast_cli::switchover::QuietMs;
 use holdfast_core::access::{Binding, Kind, Policy, Spec, SubjectPattern};
 use holdfast_core::domain::RestoreKind;
 use holdfast_core::limits::RAISED_REVISION_MAX;
 use holdfast_core::{NamespaceName, Revision};
-use holdfast_node::backup::{
-    Quiet, QuietPeriod, Restoration, RestoreEncryption, RestoreError, RestoreRequest,
-};
+use holdfast_node::backup::{Restoration, RestoreEncryption, RestoreError, RestoreRequest};
 use holdfast_node::config::{check_key_file_outside, check_name};
 use holdfast_node::data_refused;
+use holdfast_node::replacement::{Check, Quiet, QuietPeriod};
 use holdfast_runtime::exit::{ExitReason, Fatal};
 use holdfast_runtime::keys::{KeyRing, Secret};
 use holdfast_storage::data_dir::Occupant;
@@ -28,10 +26,14 @@ pub(super) struct NewClusterArgs {
     #[arg(long, value_name = "PATH")]
     pub(super) data_dir: PathBuf,
     /// Time for which the new cluster grants no session or lock, so that the leases of the old one
-    /// run out: a time such as 2m, or auto for the cluster's max-ttl (30s without one), or
-    /// for a longer TTL plus lock delay among the copied and the replaced sessions
+    /// run out: a time such as 2m, or auto for the longest lease of the last 30 days, which from a
+    /// backup is at least the cluster's max-ttl, or else 10m [default: auto; 0s for a copy or a move]
     #[arg(long, env = "HOLDFAST_QUIET_PERIOD", value_name = "TIME", value_parser = quiet_period)]
-    pub(super) quiet_period: Option<QuietPeriod>,
+    quiet_period: Option<QuietPeriod>,
+    /// Go on although this check fails. The new cluster then retires the one that it meets, with
+    /// any later writes, and a lock can have two holders
+    #[arg(long, env = "HOLDFAST_RESTORE_IGNORE", value_name = "CHECK", value_delimiter = ',')]
+    ignore: Vec<Check>,
     /// Lower bound for new revisions and fencing tokens. They are normally derived from the
     /// clock; if it may be wrong, or an earlier restore used this flag, give a value above the
     /// last revision you know of
@@ -65,8 +67,8 @@ fn quiet_period(text: &str) -> Result<QuietPeriod, String> {
 }
 
 impl NewClusterArgs {
-    /// Checks the flags, and reads the keys. `quiet` applies without `--quiet-period`.
-    pub(super) fn request(&self, kind: RestoreKind, quiet: QuietPeriod) -> Result<RestoreRequest<'_>, Fatal> {
+    /// Checks the flags, and reads the keys.
+    pub(super) fn request(&self, kind: RestoreKind) -> Result<RestoreRequest<'_>, Fatal> {
         let usage =
             |error: holdfast_node::config::ConfigError| Fatal::new(ExitReason::Usage, error.to_string());
         self.name.as_deref().map(check_name).transpose().map_err(usage)?;
@@ -90,7 +92,9 @@ impl NewClusterArgs {
             encryption,
             old_keys: keys,
             kind,
-            quiet: self.quiet_period.unwrap_or(quiet),
+            quiet: self.quiet_period,
+            ignore: self.ignore.clone(),
+            gives_up_successor: false,
         })
     }
 
@@ -103,6 +107,7 @@ impl NewClusterArgs {
     ) -> Fatal {
         match error {
             RestoreError::Taken(occupant) => directory_in_use(&self.data_dir, occupant, advice),
+            RestoreError::Objection(objection) => objection.into(),
             RestoreError::Directory(error) => data_refused(error),
             RestoreError::State(error) => {
                 Fatal::new(ExitReason::DataUnwritable, format!("{error}; nothing was changed"))
@@ -111,6 +116,7 @@ impl NewClusterArgs {
             | RestoreError::Backup(_)
             | RestoreError::Changed
             | RestoreError::EncryptionUnspecified
+            | RestoreError::QuietUnspecified
             | RestoreError::Exhausted(_)
             | RestoreError::Rows(_) => of_source(),
         }
@@ -131,7 +137,7 @@ impl NewClusterArgs {
                 "the source, which must issue no more".to_owned(),
                 "; without --move it comes from the clock",
             ),
-            (false, RestoreKind::Backup) => (
+            (false, RestoreKind::Backup | RestoreKind::Copy) => (
                 format!("every revision and fencing token issued before{since}"),
                 "; if no client has used the source since this file was made, --move continues just above it",
             ),
@@ -141,7 +147,7 @@ impl NewClusterArgs {
         lines.push(format!("          --min-revision chooses a higher one{alternative}"));
 
         let mut flags = String::new();
-        if etcd.is_some() || (restored.backup.is_none() && request.kind == RestoreKind::Backup) {
+        if etcd.is_some() || (restored.backup.is_none() && request.kind != RestoreKind::Recovery) {
             flags = format!(" --etcd-listen HOST:2379 --etcd-namespace {}", request.etcd_namespace);
         } else {
             lines.push("ended     all sessions, with their claims and ephemeral keys".to_owned());
@@ -151,7 +157,7 @@ impl NewClusterArgs {
         if restored.access_mode.is_secure() {
             flags += " --config NODE.yaml";
         }
-        lines.extend(quiet.iter().flat_map(describe_quiet));
+        lines.extend(quiet.iter().flat_map(|quiet| describe_quiet(quiet, cluster_id)));
         lines.extend(policy.iter().flat_map(|policy| describe_policy(policy)));
         if let Some(kept) = kept {
             lines.push(format!("kept      {} (the previous data)", kept.display()));
@@ -172,26 +178,18 @@ impl NewClusterArgs {
     }
 }
 
-fn describe_quiet(Quiet { period_ms, longest, covers_unseen, .. }: &Quiet) -> Vec<String> {
+fn describe_quiet(Quiet { period_ms, reason, .. }: &Quiet, cluster_id: &str) -> Vec<String> {
     if *period_ms == 0 {
         return Vec::new();
     }
     let period = duration::brief(*period_ms);
-    let mut lines =
-        vec![format!("quiet     no session or lock is granted in the first {period} after the start")];
-    if let Some((id, spec)) = longest {
-        let name = if spec.name.is_empty() { String::new() } else { format!(" ({})", printable(&spec.name)) };
-        let lease = duration::brief(spec.exclusion_ms());
-        lines.push(format!(
-            "          the longest lease, with its lock delay, is {lease}: session {id}{name}"
-        ));
-    }
-    if !covers_unseen {
-        lines.push(
-            "          a longer session that this data lacks is not covered; see --quiet-period".to_owned(),
-        );
-    }
-    lines
+    vec![
+        format!("quiet     no session or lock is granted in the first {period} after the start"),
+        format!("          {reason}"),
+        format!(
+            "          if no old holder is left, end it: holdfast cluster resume --cluster-id {cluster_id}"
+        ),
+    ]
 }
 
 /// Lists the restored bindings, because an administrator may have deleted some of them since the backup.

@@ -6,16 +6,12 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use holdfast_backup::ChecksumReader;
+use holdfast_cli::output;
 use holdfast_cli::progress::ByteProgress;
-use holdfast_cli::{confirm, output};
 use holdfast_core::NamespaceName;
 use holdfast_core::domain::RestoreKind;
-use holdfast_node::backup::{
-    EtcdSummary, Manifest, QuietPeriod, Restoration, RestoreError, RestoreRequest, RestoreStage, Survivor,
-    manifest_of, restore,
-};
+use holdfast_node::backup::{EtcdSummary, Restoration, RestoreError, RestoreRequest, RestoreStage, restore};
 use holdfast_runtime::exit::{ExitReason, Fatal};
-use holdfast_storage::data_dir::Occupant;
 
 use crate::cli::backup::source::{self, Source, SourceArgs};
 use crate::cli::new_cluster::NewClusterArgs;
@@ -23,7 +19,8 @@ use crate::cli::new_cluster::NewClusterArgs;
 /// The flags of `holdfast restore`.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
-  holdfast restore nightly.backup --data-dir /var/lib/holdfast --quiet-period auto
+  holdfast restore nightly.backup --data-dir /var/lib/holdfast
+  holdfast restore nightly.backup --data-dir drill --copy
   holdfast restore nightly.backup --data-dir /var/lib/holdfast --quiet-period 2m --force --name n1
   holdfast restore etcd-snapshot.db --data-dir /var/lib/holdfast --move
   holdfast restore s3://backups/nightly.backup --identity-file key.txt --data-dir data")]
@@ -42,12 +39,9 @@ pub(super) struct RestoreArgs {
     /// otherwise fencing tokens can repeat
     #[arg(long = "move")]
     is_move: bool,
-    /// Do not ask on a terminal if there is no --quiet-period
-    #[arg(long, short)]
-    yes: bool,
-    /// Replace the data although its cluster is retired
-    #[arg(long, value_name = "CHECK", requires = "force", value_parser = ["successor"])]
-    ignore: Option<String>,
+    /// Make an independent copy, as for a drill. It replaces no cluster, so the source can go on
+    #[arg(long, conflicts_with_all = ["force", "ignore"])]
+    copy: bool,
     /// Namespace for the keys of an etcd snapshot; start the nodes with the same
     #[arg(long, env = "HOLDFAST_ETCD_NAMESPACE", value_name = "NAME", default_value = "default", value_parser = |name: &str| NamespaceName::new(name))]
     etcd_namespace: NamespaceName,
@@ -60,31 +54,16 @@ pub(super) struct RestoreArgs {
 /// # Errors
 /// [`Fatal`] with the cause. Nothing has then been changed.
 pub(super) fn run(args: RestoreArgs) -> Result<(), Fatal> {
-    let RestoreArgs { file, cluster, force, is_move, yes, ignore, etcd_namespace, source } = args;
-    let request = cluster.request(RestoreKind::Backup, QuietPeriod::Unspecified)?;
+    let RestoreArgs { file, cluster, force, is_move, copy, etcd_namespace, source } = args;
+    let request = cluster.request(if copy { RestoreKind::Copy } else { RestoreKind::Backup })?;
     let request = RestoreRequest { replace: force, is_move, etcd_namespace, ..request };
-    let advice = "use another directory, or --force to move the existing data aside";
-    if force && ignore.is_none() {
-        check_not_handed_over(&request)?;
-    }
-    if cluster.quiet_period.is_none() && !is_move {
-        let risk = "without --quiet-period, the new cluster can grant a lock while its holder in the old one is still working; \
-                    start it only after all old leases have run out, or restore with --quiet-period auto";
-        confirm::accept_risk(risk, yes)?;
-    }
-    restore_file(&file, &source, &cluster, &request, advice, None)
+    let advice = if copy {
+        "use an empty directory"
+    } else {
+        "use another directory, or --force to move the existing data aside"
+    };
+    restore_file(&file, &source, &cluster, &request, advice)
 }
-
-/// Refuses to roll back a region that has handed over. Data that cannot be read may be the reason for the restore.
-fn check_not_handed_over(request: &RestoreRequest<'_>) -> Result<(), Fatal> {
-    let Ok(Some(Occupant::Node(node))) = Occupant::of(request.data_dir) else { return Ok(()) };
-    let Some(cluster_id) = &node.cluster_id else { return Ok(()) };
-    let Ok(survivor) = Survivor::open(request, &node) else { return Ok(()) };
-    super::recover::check_no_successor(&survivor, cluster_id, "--ignore successor")
-}
-
-/// A condition on the origin of a backup.
-type ManifestCheck<'a> = &'a dyn Fn(Manifest) -> Result<(), Fatal>;
 
 /// Restores a file, and prints the result. `advice` is for a directory that is in use.
 pub(super) fn restore_file(
@@ -93,7 +72,6 @@ pub(super) fn restore_file(
     cluster: &NewClusterArgs,
     request: &RestoreRequest<'_>,
     advice: &str,
-    check: Option<ManifestCheck<'_>>,
 ) -> Result<(), Fatal> {
     let identities = source.identities()?;
     let location = source::location(file)?;
@@ -105,11 +83,6 @@ pub(super) fn restore_file(
         size.set(bytes);
         identities.decode(ChecksumReader::new(stored, source.sha256.clone()))
     };
-    if let Some(check) = check
-        && let Some(manifest) = open().ok().and_then(manifest_of)
-    {
-        check(manifest)?;
-    }
     let mut progress = ByteProgress::start();
     let restored = restore(&open, request, |stage, bytes| {
         let doing = match stage {
@@ -147,7 +120,8 @@ pub(super) fn exit_reason(error: &RestoreError) -> ExitReason {
             .get_ref()
             .and_then(|cause| cause.downcast_ref())
             .map_or(ExitReason::Refused, |fatal: &Fatal| fatal.exit),
-        RestoreError::EncryptionUnspecified => ExitReason::Usage,
+        RestoreError::EncryptionUnspecified | RestoreError::QuietUnspecified => ExitReason::Usage,
+        RestoreError::Objection(_) => ExitReason::Conflict,
         RestoreError::Backup(_)
         | RestoreError::Changed
         | RestoreError::Exhausted(_)

@@ -8,6 +8,7 @@ use holdfast_storage::sticky_error::StorageError;
 
 use crate::backup::new_cluster::FIRST_REVISION_MAX;
 use crate::backup::unpack::BackupError;
+use crate::replacement::Objection;
 
 /// Why a backup was not restored.
 #[derive(Debug, thiserror::Error)]
@@ -24,6 +25,15 @@ pub enum RestoreError {
          or --plaintext to store the data unencrypted; in both cases, give the key file of a replaced directory if you have it"
     )]
     EncryptionUnspecified,
+    /// The old cluster, or a successor, may still run.
+    #[error(transparent)]
+    Objection(#[from] Objection),
+    /// Only the user knows whether the clients of an etcd have stopped.
+    #[error(
+        "an etcd snapshot needs a choice: --quiet-period 0s or --move keeps its leases, for a migration whose clients stopped \
+         before the snapshot; --quiet-period auto ends them, and waits until their holders have noticed"
+    )]
+    QuietUnspecified,
     /// The file changed between the two reads.
     #[error("the backup file changed while it was being read")]
     Changed,

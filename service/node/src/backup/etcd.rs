@@ -98,8 +98,7 @@ pub(super) fn import<'s>(
     drop(snapshot);
     import.finish()?;
     let longest = ended.iter().max_by_key(|(_, ttl_ms)| **ttl_ms);
-    let longest = longest
-        .map(|(id, ttl_ms)| (SessionId::lease(*id), holdfast_core::domain::SessionSpec::with_ttl(*ttl_ms)));
+    let longest = longest.map(|(id, ttl_ms)| (*ttl_ms, SessionId::lease(*id).to_string()));
     Ok((summary, OldLeases { longest, ..OldLeases::default() }))
 }
 

@@ -155,7 +155,7 @@ pub struct Manifest {
     /// The cluster that replaces its cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub successor: Option<SuccessorView>,
-    /// The nodes of its cluster, which a recovery asks first.
+    /// The nodes of its cluster, which a restore asks first.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub addresses: Option<NodeAddresses>,
     /// Present if a standby made it.

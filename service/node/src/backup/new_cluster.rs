@@ -7,13 +7,14 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use holdfast_core::access::{Kind, Policy};
-use holdfast_core::domain::{Command, KeyFingerprint, Lineage, OperatingCommand, RestoreKind};
+use holdfast_core::domain::{Command, KeyFingerprint, Lineage, OperatingCommand, Predecessor, RestoreKind};
 use holdfast_core::{NamespaceName, NodeId, Revision};
 use holdfast_raft::{self as raft, OldLeases};
 use holdfast_runtime::seeded_bugs::{self, SeededBug};
 use holdfast_runtime::tls::AccessMode;
 use holdfast_storage::data_dir::{
-    NewDirectory, NodeIdentity, Occupant, RestoreTarget, Restored, recorded_access_mode,
+    NewDirectory, NodeIdentity, Occupant, RestoreTarget, Restored, record_access_mode, record_old_clusters,
+    recorded_access_mode,
 };
 use holdfast_storage::encryption::Keys;
 use holdfast_storage::state_db::StateDb;
@@ -23,7 +24,8 @@ use jiff::Timestamp;
 use crate::access_mode;
 use crate::backup::etcd::EtcdSummary;
 use crate::backup::replaced::{ReplacedData, predecessors_with_rivals};
-use crate::backup::{BackupItem, BackupSummary, Manifest, Quiet, QuietPeriod, RestoreError};
+use crate::backup::{BackupItem, BackupSummary, Manifest, RestoreError};
+use crate::replacement::{Check, OldClusters, Quiet, QuietPeriod};
 
 /// The highest revision at which a restored cluster starts. The 2^48 that remain last nine years at a million a second.
 pub(super) const FIRST_REVISION_MAX: u64 = (1 << 53) - (1 << 48);
@@ -50,7 +52,12 @@ pub struct RestoreRequest<'a> {
     /// The keys that decrypt the data in the directory.
     pub old_keys: Keys,
     pub kind: RestoreKind,
-    pub quiet: QuietPeriod,
+    /// The quiet period, if the user has chosen one.
+    pub quiet: Option<QuietPeriod>,
+    /// The checks whose failure does not stop it.
+    pub ignore: Vec<Check>,
+    /// Whether to go on although the data itself names a successor, as long as that does not respond.
+    pub gives_up_successor: bool,
 }
 
 /// Whether a restore encrypts the data directory.
@@ -113,8 +120,14 @@ pub struct Restoration {
 
 impl Restoration {
     /// Describes a directory that an earlier restore has made.
-    pub(super) fn earlier(request: &RestoreRequest<'_>, node: NodeIdentity, restored: &Restored) -> Self {
-        Self {
+    pub(super) fn earlier(
+        request: &RestoreRequest<'_>,
+        node: NodeIdentity,
+        restored: &Restored,
+    ) -> Result<Self, RestoreError> {
+        // Its first start may have been refused, with the advice to repeat the command.
+        OldClusters::ignore_at_start(request.data_dir, &request.ignore)?;
+        Ok(Self {
             backup: None,
             etcd: None,
             node_id: node.node_id,
@@ -126,7 +139,7 @@ impl Restoration {
             access_mode: request.access_mode_of_directory().unwrap_or_default(),
             quiet: None,
             replaced_unreadable: false,
-        }
+        })
     }
 }
 
@@ -140,14 +153,19 @@ pub(super) struct NewCluster<'a> {
     cluster_id: String,
     /// The cluster of the data that the directory replaces.
     replaced_cluster: Option<String>,
-    pub(super) replaced: ReplacedData,
+    replaced: ReplacedData,
     /// The strongest mode of the data that it is made from or replaces.
     access_mode: AccessMode,
 }
 
 impl<'a> NewCluster<'a> {
-    /// Begins the directory of a request, for a copy of a cluster that `was_encrypted` or not.
-    pub(super) fn begin(request: &'a RestoreRequest<'a>, was_encrypted: bool) -> Result<Self, RestoreError> {
+    /// Begins the directory of a request, for a copy of a cluster that `was_encrypted` or not. It refuses while a cluster that it
+    /// would replace may run.
+    pub(super) fn begin(
+        request: &'a RestoreRequest<'a>,
+        was_encrypted: bool,
+        mut replaced: ReplacedData,
+    ) -> Result<Self, RestoreError> {
         request.check_encryption(was_encrypted)?;
         let replaced_cluster = match Occupant::of(request.data_dir)? {
             Some(Occupant::Node(node)) => node.cluster_id,
@@ -157,6 +175,12 @@ impl<'a> NewCluster<'a> {
             RestoreTarget::Free(directory) => directory,
             RestoreTarget::Taken(occupant) => return Err(RestoreError::Taken(occupant)),
         };
+        if request.gives_up_successor {
+            replaced.clusters.iter_mut().for_each(|old| old.successor = None);
+        }
+        let old = OldClusters { clusters: replaced.clusters.clone(), ignored: request.ignore.clone() };
+        tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(old.ask(None))?;
+        record_old_clusters(directory.root(), &old)?;
         let state = request.encryption.open_state(&directory.state_dir())?;
         let cluster_id = new_cluster_id();
         let identity = NodeIdentity::new_bootstrap_node(request.name.clone(), &cluster_id);
@@ -167,7 +191,7 @@ impl<'a> NewCluster<'a> {
             identity,
             cluster_id,
             replaced_cluster,
-            replaced: ReplacedData::default(),
+            replaced,
             access_mode: request.access_mode_of_directory().unwrap_or_default(),
         })
     }
@@ -183,15 +207,22 @@ impl<'a> NewCluster<'a> {
         Ok(self.state.write(rows.iter().map(|(key, value)| (key, Some(value))))?)
     }
 
-    /// Returns the new identity of a store that has reached the revision `last`, and was copied at the time `taken`.
-    pub(super) fn lineage(&self, last: Revision, taken: Option<Timestamp>) -> Result<Lineage, RestoreError> {
+    /// Returns the new identity of a store that has reached the revision `last`, was copied at the time `taken`, and has its `own`
+    /// predecessors.
+    pub(super) fn lineage(
+        &self,
+        last: Revision,
+        taken: Option<Timestamp>,
+        own: Vec<Predecessor>,
+    ) -> Result<Lineage, RestoreError> {
+        let revision = self.request.first_revision(last, taken, self.replaced.revision)?;
         Ok(Lineage {
             cluster_id: self.cluster_id.clone(),
             history_id: new_history_id(),
-            revision: self.request.first_revision(last, taken, self.replaced.revision)?,
+            revision,
             member: self.identity.node_id,
             also_replaces: self.replaced_cluster.clone(),
-            earlier: self.replaced.predecessors.clone(),
+            earlier: self.replaced.to_retire(own, revision, self.access_mode),
         })
     }
 
@@ -201,18 +232,22 @@ impl<'a> NewCluster<'a> {
         manifest: Option<&Manifest>,
         checksum: [u8; 32],
     ) -> Result<Restoration, RestoreError> {
-        let leases = raft::old_leases(&self.state).map_err(RestoreError::Rows)?;
-        let last = raft::revision_of(&self.state).map_err(RestoreError::Rows)?;
-        let mut lineage = self.lineage(last, manifest.and_then(|manifest| manifest.made_at.parse().ok()))?;
-        let succession = raft::stored_succession(&self.state).map_err(RestoreError::Rows)?;
-        lineage.earlier.splice(..0, predecessors_with_rivals(&succession));
+        let mut leases = raft::old_leases(&self.state).map_err(RestoreError::Rows)?;
+        // Longer leases may have begun since the backup.
+        leases.is_recorded &= manifest.is_none();
         // Before the restore drops the managed bindings.
         let policy = raft::stored_policy(&self.state).map_err(RestoreError::Rows)?;
         let unrecorded = access_mode::of_unrecorded(policy.records(Kind::Binding).next().is_some());
         let recorded =
             manifest.map_or_else(|| self.request.access_mode_of_directory(), Manifest::access_mode);
         self.inherit(recorded.unwrap_or(unrecorded));
-        let kind = if manifest.is_some() { RestoreKind::Backup } else { self.request.kind };
+        let last = raft::revision_of(&self.state).map_err(RestoreError::Rows)?;
+        let succession = raft::stored_succession(&self.state).map_err(RestoreError::Rows)?;
+        let taken = manifest.and_then(|manifest| manifest.made_at.parse().ok());
+        let lineage = self.lineage(last, taken, predecessors_with_rivals(&succession))?;
+        // A recovery from a backup may revive no more than a restore does.
+        let is_from_backup = manifest.is_some() && self.request.kind == RestoreKind::Recovery;
+        let kind = if is_from_backup { RestoreKind::Backup } else { self.request.kind };
         raft::begin_lineage(&self.state, kind, &lineage).map_err(RestoreError::Rows)?;
         self.finish(&lineage, leases, checksum)
     }
@@ -231,7 +266,7 @@ impl<'a> NewCluster<'a> {
             apply(Command::SetEncryptionKey { fingerprint })?;
         }
         let inherited_ms = leases.quiet_ms;
-        let quiet = request.quiet.resolve(leases, replaced.leases);
+        let quiet = request.quiet_period().after(&leases.with(replaced.leases));
         if quiet.period_ms != inherited_ms && !seeded_bugs::active(SeededBug::QuietPeriodSkipped) {
             apply(Command::Operate(OperatingCommand::Quiet { period_ms: quiet.period_ms }))?;
         }
@@ -241,7 +276,7 @@ impl<'a> NewCluster<'a> {
         drop(state);
 
         let revision = lineage.revision.as_u64();
-        directory.record_access_mode(access_mode)?;
+        record_access_mode(directory.root(), access_mode)?;
         let kept = directory.complete(&identity, &Restored { backup: checksum, revision })?;
         Ok(Restoration {
             backup: None,
@@ -260,6 +295,12 @@ impl<'a> NewCluster<'a> {
 }
 
 impl RestoreRequest<'_> {
+    /// Returns the quiet period. By default there is one, unless the source has no clients left, or keeps them.
+    pub(super) fn quiet_period(&self) -> QuietPeriod {
+        let waits = !self.is_move && self.kind != RestoreKind::Copy;
+        self.quiet.unwrap_or(if waits { QuietPeriod::Automatic } else { QuietPeriod::NONE })
+    }
+
     /// Checks that the request says what becomes of data that was encrypted.
     pub(super) fn check_encryption(&self, was_encrypted: bool) -> Result<(), RestoreError> {
         let was_encrypted =

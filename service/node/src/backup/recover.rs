@@ -10,15 +10,17 @@ use jiff::Timestamp;
 use sha2::{Digest, Sha256};
 
 use crate::backup::new_cluster::NewCluster;
-use crate::backup::{NodeAddresses, Restoration, RestoreError, RestoreRequest};
+use crate::backup::replaced::ReplacedData;
+use crate::backup::{Restoration, RestoreError, RestoreRequest};
 use crate::node::{data_refused, start_failed};
+use crate::replacement::OldCluster;
 
 /// The data of a stopped member.
 pub struct Survivor {
     node: StoppedNode,
     cluster_id: String,
     /// Whether it is a standby of which a copy was promoted by force.
-    pub was_promoted: bool,
+    was_promoted: bool,
     /// On a standby, the time before which it has every acknowledged write.
     pub complete_as_of: Option<Timestamp>,
 }
@@ -53,22 +55,19 @@ impl Survivor {
         self.node.revision.as_u64()
     }
 
-    /// Returns the nodes of its cluster that it knows. Blocks.
-    pub fn addresses(&self) -> io::Result<NodeAddresses> {
-        Ok(NodeAddresses {
-            voters: self.node.voters()?.into_iter().map(|voter| voter.api).collect(),
-            standbys: self.node.standby_addresses()?.into_iter().collect(),
-        })
-    }
-
-    /// Returns the id of the successor that its cluster has named. Blocks.
-    pub fn successor(&self) -> io::Result<Option<String>> {
-        Ok(self.node.successor()?.map(|successor| successor.cluster_id))
-    }
-
-    /// Returns whether its cluster is retired. Blocks.
-    pub fn is_retired(&self) -> io::Result<bool> {
-        self.node.is_retired()
+    /// Returns what it knows of its cluster. A damaged log names nothing, and a recovery from it reports the damage. Blocks.
+    pub(super) fn cluster(&self) -> OldCluster {
+        let successor = self.node.successor().unwrap_or_default();
+        let standbys = self.node.standby_addresses().unwrap_or_default();
+        let named = successor.as_ref().map(|it| it.cluster_id.as_str());
+        let promoted = self.was_promoted.then(|| "has a successor, a copy of this standby".to_owned());
+        OldCluster {
+            id: self.cluster_id.clone(),
+            voters: self.node.voters().unwrap_or_default().into_iter().map(|voter| voter.api).collect(),
+            successor: promoted
+                .or_else(|| OldCluster::evidence(named, self.node.is_retired().unwrap_or_default())),
+            others: standbys.into_iter().chain(successor.and_then(|it| it.api)).collect(),
+        }
     }
 
     /// Returns what a cluster that replaces its data must know. Blocks.
@@ -79,7 +78,7 @@ impl Survivor {
     /// Replaces its directory by that of a new cluster with all of its data. Blocks.
     pub fn rebuild(self, request: &RestoreRequest<'_>) -> Result<Restoration, RestoreError> {
         let request = RestoreRequest { replace: true, ..request.clone() };
-        let new = NewCluster::begin(&request, false)?;
+        let new = NewCluster::begin(&request, false, ReplacedData::of_survivor(self.cluster()))?;
         self.node.copy_to(&new.state).map_err(RestoreError::Rows)?;
         drop(self.node);
         new.finish_copy(None, request.with_kind(checksum(&self.cluster_id)))
@@ -92,7 +91,7 @@ pub fn earlier_rebuild(
     request: &RestoreRequest<'_>,
     node: &NodeIdentity,
     restored: &Restored,
-) -> Option<Restoration> {
+) -> Option<Result<Restoration, RestoreError>> {
     let is_repetition = request.is_met_by(request.with_kind(checksum(cluster_id)), node, restored);
     is_repetition.then(|| Restoration::earlier(request, node.clone(), restored))
 }

@@ -2,18 +2,22 @@
 //! retire the clusters that it was retiring. The backup can be older than all of them.
 
 use holdfast_core::Revision;
-use holdfast_core::domain::{Predecessor, Replacement, Succession};
+use holdfast_core::domain::{Contact, Predecessor, Replacement, Succession};
 use holdfast_raft::{self as raft, Legacy, OldLeases};
+use holdfast_runtime::tls::AccessMode;
 use holdfast_storage::data_dir::{Occupant, replaced_by_restore};
 
 use crate::backup::{RestoreRequest, Survivor};
+use crate::replacement::OldCluster;
 use crate::standby::url_like;
 
-/// All that is known of replaced data.
+/// All that is known of the data that a new cluster replaces.
 #[derive(Debug, Default)]
 pub(super) struct ReplacedData {
     pub(super) leases: OldLeases,
-    pub(super) predecessors: Vec<Predecessor>,
+    /// Its cluster, and that of the copy.
+    pub(super) clusters: Vec<OldCluster>,
+    predecessors: Vec<Predecessor>,
     pub(super) revision: Option<Revision>,
     /// Whether there is data of which nothing is known.
     pub(super) is_unreadable: bool,
@@ -29,10 +33,53 @@ impl ReplacedData {
         replaced
     }
 
+    /// Returns the data of a survivor, which is also the copy.
+    pub(super) fn of_survivor(cluster: OldCluster) -> Self {
+        Self { clusters: vec![cluster], ..Self::default() }
+    }
+
+    /// Returns all clusters that a new one with this first revision and mode must retire, besides the copy's `own` predecessors.
+    pub(super) fn to_retire(
+        &self,
+        own: Vec<Predecessor>,
+        first: Revision,
+        mode: AccessMode,
+    ) -> Vec<Predecessor> {
+        let mut all = [own, self.predecessors.clone()].concat();
+        for old in &self.clusters {
+            // A record of a forced switch has the secret and the CA.
+            let known = all.iter().filter(|it| it.cluster_id == old.id && it.outranked_below.is_some());
+            let known = known.max_by_key(|it| it.outranked_below);
+            let (replacement, mut contact) = known
+                .map_or((Replacement::Restored, Contact::default()), |it| {
+                    (it.replacement, it.contact.clone())
+                });
+            let scheme = if mode.is_secure() { "https" } else { "http" };
+            for api in old.addresses() {
+                let url = match &contact.endpoints[..] {
+                    [] => format!("{scheme}://{api}"),
+                    endpoints => url_like(endpoints, api),
+                };
+                if !contact.endpoints.contains(&url) {
+                    contact.endpoints.push(url);
+                }
+            }
+            all.push(Predecessor {
+                cluster_id: old.id.clone(),
+                replacement,
+                contact,
+                outranked_below: Some(first),
+            });
+        }
+        all
+    }
+
     fn read(&mut self, request: &RestoreRequest<'_>) {
         match Occupant::of(request.data_dir) {
             Ok(Some(Occupant::Node(node))) if node.cluster_id.is_some() => {
-                self.add(Survivor::open(request, &node).ok().and_then(|survivor| survivor.legacy().ok()));
+                let survivor = Survivor::open(request, &node).ok();
+                self.clusters.extend(survivor.as_ref().map(Survivor::cluster));
+                self.add(survivor.and_then(|survivor| survivor.legacy().ok()));
             }
             Ok(Some(Occupant::Restored(..))) => {
                 self.add(legacy_of_restored(request));
@@ -57,11 +104,11 @@ impl ReplacedData {
     }
 }
 
-/// Returns the predecessors for a restored cluster. That forgets the standbys, which may be other successors of a cluster that was
-/// replaced by force, so their addresses join those of that cluster.
+/// Returns the predecessors for a restored cluster. That forgets the standbys, which may be other successors of a cluster that did
+/// not hand over, so their addresses join those of that cluster.
 pub(super) fn predecessors_with_rivals(succession: &Succession) -> Vec<Predecessor> {
     let mut predecessors = succession.predecessors.clone();
-    for old in predecessors.iter_mut().filter(|old| old.replacement == Replacement::Forced) {
+    for old in predecessors.iter_mut().filter(|old| old.replacement != Replacement::Planned) {
         let endpoints = &mut old.contact.endpoints;
         if endpoints.is_empty() {
             continue;

@@ -18,7 +18,8 @@ use crate::backup::compression::decompress;
 use crate::backup::new_cluster::NewCluster;
 use crate::backup::replaced::ReplacedData;
 use crate::backup::unpack::read;
-use crate::backup::{BackupItem, Manifest, QuietPeriod, Restoration, RestoreError, RestoreRequest, etcd};
+use crate::backup::{Manifest, Restoration, RestoreError, RestoreRequest, etcd};
+use crate::replacement::{OldCluster, QuietPeriod};
 
 /// The current stage of a restore.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -49,16 +50,21 @@ pub fn restore(
         }
     };
     let was_encrypted = backup.as_ref().is_some_and(|backup| backup.manifest.encrypted_at_rest);
-    let replaced = ReplacedData::of(request);
-    let mut new = match NewCluster::begin(request, was_encrypted) {
+    let is_chosen = request.quiet.is_some() || request.is_move || request.kind != RestoreKind::Backup;
+    if backup.is_none() && !is_chosen {
+        return Err(RestoreError::QuietUnspecified);
+    }
+    let mut replaced = ReplacedData::of(request);
+    let source = backup.as_ref().filter(|_| request.kind != RestoreKind::Copy);
+    replaced.clusters.extend(source.map(|backup| cluster_of(&backup.manifest)));
+    let new = match NewCluster::begin(request, was_encrypted, replaced) {
         Err(RestoreError::Taken(Occupant::Restored(node, restored)))
             if request.is_met_by(checksum, &node, &restored) =>
         {
-            return Ok(Restoration { backup, ..Restoration::earlier(request, node, &restored) });
+            return Ok(Restoration { backup, ..Restoration::earlier(request, node, &restored)? });
         }
         new => new?,
     };
-    new.replaced = replaced;
 
     let file = decompress(open()?)?;
     let copying = |bytes| progress(RestoreStage::Copying, bytes);
@@ -70,17 +76,15 @@ pub fn restore(
     Ok(Restoration { backup: Some(backup), ..restoration })
 }
 
-/// Reads only the start of a backup. Returns `None` for an etcd snapshot, and after any error, which a restore then reports. Blocks.
-pub fn manifest_of(file: Box<dyn Read>) -> Option<Manifest> {
-    let mut manifest = None;
-    let stop_at_manifest = |item: BackupItem<'_>| {
-        if let BackupItem::Manifest(found) = item {
-            manifest = Some(found.clone());
-        }
-        Err(RestoreError::from(io::Error::from(io::ErrorKind::Interrupted)))
-    };
-    drop(read(decompress(file).ok()?, drop, stop_at_manifest));
-    manifest
+fn cluster_of(manifest: &Manifest) -> OldCluster {
+    let addresses = manifest.addresses.clone().unwrap_or_default();
+    let successor = manifest.successor.as_ref();
+    OldCluster {
+        id: manifest.cluster_id.clone(),
+        voters: addresses.voters,
+        others: addresses.standbys.into_iter().chain(successor.and_then(|it| it.api.clone())).collect(),
+        successor: OldCluster::evidence(successor.map(|it| it.cluster_id.as_str()), manifest.retired),
+    }
 }
 
 fn import_etcd(
@@ -97,9 +101,9 @@ fn import_etcd(
     }
     let snapshot = Snapshot::open(move |bytes, offset| copy.read_exact_at(bytes, offset))?;
     new.inherit(snapshot.access_mode()?.map_or(AccessMode::Open, |name| access_mode::named(&name)));
-    let lineage = new.lineage(Revision::new(snapshot.revision()?.unsigned_abs()), None)?;
+    let lineage = new.lineage(Revision::new(snapshot.revision()?.unsigned_abs()), None, Vec::new())?;
     // The owner of a lease may have taken a lock after the snapshot, and would hold it for as long as it can renew that lease.
-    let ends_leases = request.kind == RestoreKind::Recovery || request.quiet.waits();
+    let ends_leases = request.kind == RestoreKind::Recovery || request.quiet_period() != QuietPeriod::NONE;
     let (summary, leases) = etcd::import(snapshot, ends_leases, |leases| {
         raft::EtcdImport::begin(&new.state, &lineage, &request.etcd_namespace, leases)
     })?;
@@ -112,17 +116,13 @@ impl RestoreRequest<'_> {
         self.with_kind(extend(snapshot, self.etcd_namespace.as_str()))
     }
 
-    /// Gives a restore with other options another checksum than a plain restore of the same file, so that none counts as a
-    /// retry of another.
+    /// Gives restores of one file with different options different checksums, so that none counts as a retry of another.
     pub(super) fn with_kind(&self, checksum: [u8; 32]) -> [u8; 32] {
         let mut checksum = if self.is_move { Sha256::digest(checksum).into() } else { checksum };
         if let Some(KeyFingerprint(key)) = self.encryption.key() {
             checksum = extend(checksum, key);
         }
-        if (self.kind, self.quiet) != (RestoreKind::Backup, QuietPeriod::Unspecified) {
-            checksum = extend(checksum, format!("{:?} {:?}", self.kind, self.quiet));
-        }
-        checksum
+        extend(checksum, format!("{:?} quiet {:?}", self.kind, self.quiet_period()))
     }
 
     /// Whether a directory already holds the result of this request, which may be a retry.

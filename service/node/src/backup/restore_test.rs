@@ -6,16 +6,18 @@ use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 
 use holdfast_core::Revision;
-use holdfast_core::domain::{Lineage, Machine, MemoryTables, RestoreKind, Table};
+use holdfast_core::domain::{
+    Contact, Lineage, Machine, MemoryTables, Predecessor, Replacement, RestoreKind, Table,
+};
 use holdfast_core::testing::history;
 use holdfast_storage::data_dir::{DataDir, ExpectedIdentity, IDENTITY_RECORD, Occupant};
 use holdfast_storage::state_db::StateDb;
 use tempfile::TempDir;
 
 use crate::backup::{
-    Manifest, Packer, QuietPeriod, Restoration, RestoreEncryption, RestoreError, RestoreRequest,
-    RestoreStage, restore,
+    Manifest, Packer, Restoration, RestoreEncryption, RestoreError, RestoreRequest, RestoreStage, restore,
 };
+use crate::replacement::QuietPeriod;
 
 /// Returns a store with a random history.
 fn store(seed: u64) -> MemoryTables {
@@ -98,7 +100,9 @@ impl RestorePaths {
             encryption: RestoreEncryption::Unspecified,
             old_keys: Default::default(),
             kind: RestoreKind::Backup,
-            quiet: QuietPeriod::Unspecified,
+            quiet: None,
+            ignore: Vec::new(),
+            gives_up_successor: false,
         }
     }
 
@@ -142,11 +146,18 @@ fn a_restored_directory_matches_an_in_memory_restore() {
     for seed in 0..6 {
         let mut tables = store(seed);
         let paths = RestorePaths::with_backup_of(&tables);
-        let restoration = paths.restore().unwrap();
+        let request = RestoreRequest { quiet: Some(QuietPeriod::NONE), ..paths.request() };
+        let restoration = restore(&paths.open, &request, |_, _| ()).unwrap();
         let found = tables_in(&paths.data_dir);
+        let source = Predecessor {
+            cluster_id: Machine::load(&tables).unwrap().meta().cluster_id.clone().unwrap(),
+            replacement: Replacement::Restored,
+            contact: Contact::default(),
+            outranked_below: Some(Revision::new(restoration.revision)),
+        };
         let lineage = Lineage {
             also_replaces: None,
-            earlier: Vec::new(),
+            earlier: vec![source],
             cluster_id: restoration.cluster_id,
             history_id: Machine::load(&found).unwrap().meta().history_id,
             revision: Revision::new(restoration.revision),

@@ -1,10 +1,10 @@
-//! Tells the clusters that this one has replaced that it runs. After a forced takeover, that retires the old primary, and any earlier
-//! successor of it too. The duty is part of the state, so it passes to all members and to all later clusters.
+//! Tells the clusters that this one has replaced that it runs. Unless they have handed over, that retires them, and their successors
+//! of a lower rank too. The duty is part of the state, so it passes to all members and to all later clusters.
 //!
 //! Every address gets the same notice, and the node there decides whether it is meant. The notices never end, because a replaced
 //! cluster can return at any time, even from a copy of its disks. They are frequent, because it then waits only briefly for them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,16 +14,21 @@ use futures_util::stream::FuturesUnordered;
 use holdfast_api::ErrorCode;
 use holdfast_api::client::{Answer, Client, ClientBuilder, ClientError, TlsOptions};
 use holdfast_api::operating::{OperatingChange, OperatingRequest};
-use holdfast_api::succession::{HandoverRequest, ReplacedNotice, SuccessorView};
+use holdfast_api::succession::{HandoverRequest, ReplacedNotice, ReplacedView, SuccessorView};
 use holdfast_api::terminal::printable;
 use holdfast_core::Revision;
 use holdfast_core::domain::{Predecessor, Replacement};
+use holdfast_raft::OldLeases;
+use jiff::Timestamp;
+use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{sleep, timeout};
 
-use super::primary::{configured_ca, own_trust, url_like};
+use super::QuietPeriod;
+use super::ask::probe;
 use crate::config::NodeConfig;
 use crate::service::Service;
+use crate::standby::{configured_ca, own_trust, url_like};
 
 /// The pause between two calls to an endpoint whose cluster may not be retired yet.
 const UNSETTLED_PAUSE: Duration = Duration::from_millis(250);
@@ -33,6 +38,32 @@ const SETTLED_PAUSE: Duration = Duration::from_secs(1);
 const REJECTED_PAUSE: Duration = Duration::from_secs(5);
 /// The timeout of a call. A short one replaces a connection attempt that began while the network was down.
 const CALL_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// What this process has learned about the clusters that its own has replaced.
+#[derive(Default)]
+pub(crate) struct Findings {
+    /// Those that have confirmed their retirement.
+    retired: Mutex<BTreeSet<String>>,
+    /// The reasons why some may still serve, by their id and endpoint.
+    rivals: Mutex<BTreeMap<(String, String), String>>,
+    /// The warning of one that has served after the quiet period.
+    overlap: Mutex<Option<String>>,
+}
+
+impl Findings {
+    pub(crate) fn has_retired(&self, cluster_id: &str) -> bool {
+        self.retired.lock().contains(cluster_id)
+    }
+
+    /// Returns the reason why another cluster may serve beside this one, if one was reached and not retired.
+    pub(crate) fn rival(&self) -> Option<String> {
+        self.rivals.lock().values().next().cloned()
+    }
+
+    pub(crate) fn overlap(&self) -> Option<String> {
+        self.overlap.lock().clone()
+    }
+}
 
 /// The calls about one replaced cluster.
 struct Fence<'a> {
@@ -79,7 +110,7 @@ async fn retire_predecessor(service: &Service, old: &Predecessor) {
 
 impl Fence<'_> {
     fn is_forced(&self) -> bool {
-        self.old.replacement == Replacement::Forced
+        self.old.replacement != Replacement::Planned
     }
 
     fn add_rival(&self, api: String) {
@@ -111,43 +142,85 @@ impl Fence<'_> {
     async fn send_notices(&self, endpoint: &str, unretired: &watch::Sender<Option<String>>) {
         let mut notice = ReplacedNotice::new(self.old.cluster_id.clone(), self.successor());
         notice.secret.clone_from(&self.old.contact.secret);
-        let publish = |cluster_id: Option<String>| {
-            if cluster_id.is_none() {
-                self.report(endpoint, None);
-            }
-            unretired.send_replace(cluster_id);
-        };
         // Nothing can be reached at an invalid address.
         while let Ok(client) = self.anonymous().endpoints([endpoint]).deadline(CALL_TIMEOUT).build() {
             while !self.is_own_address(endpoint) {
                 // An administrator who retires this cluster has chosen its rival.
-                let rank = self.old.outranked_below.filter(|_| !self.service.operating_view().retired);
+                let is_ranked = self.old.outranked_below.is_some() && !self.service.raft.is_retired();
+                let rank = self.service.lineage().succession.rank().filter(|_| is_ranked);
                 notice.outranked_below = rank.map(Revision::as_u64);
-                let (cluster_id, pause) = match client.notify_replaced(&notice).await {
-                    Ok(Answer { value, .. }) if value.needs_handover.is_some() => {
-                        (value.needs_handover, UNSETTLED_PAUSE)
+                let answer = match client.notify_replaced(&notice).await {
+                    Ok(answer) => answer,
+                    Err(error) if self.is_unreachable_rival(endpoint, &error).await => {
+                        unretired.send_replace(None);
+                        self.report(endpoint, &error.to_string()).await;
+                        sleep(SETTLED_PAUSE).await;
+                        continue;
                     }
-                    // It may have had no leader.
-                    Ok(Answer { value, cluster_id, .. })
-                        if !value.retired && cluster_id.as_ref() == Some(&self.old.cluster_id) =>
-                    {
-                        (None, UNSETTLED_PAUSE)
-                    }
-                    Ok(Answer { value, cluster_id, .. }) => {
-                        cluster_id.into_iter().filter(|_| value.retired).for_each(|id| self.note_retired(id));
-                        value.successor_api.into_iter().for_each(|api| self.add_rival(api));
-                        (None, SETTLED_PAUSE)
-                    }
-                    // A primary that was lost before an upgrade may lack the route. It must still stop granting locks.
-                    Err(error) if is_rejection(&error) => (Some(self.old.cluster_id.clone()), SETTLED_PAUSE),
                     Err(_) => break,
                 };
-                publish(cluster_id);
-                sleep(pause).await;
+                unretired.send_replace(answer.value.needs_handover.clone());
+                sleep(self.act_on(endpoint, answer).await).await;
             }
-            publish(None);
+            unretired.send_replace(None);
+            self.clear_report(endpoint);
             sleep(UNSETTLED_PAUSE).await;
         }
+    }
+
+    /// Returns the pause before the next notice.
+    async fn act_on(
+        &self,
+        endpoint: &str,
+        Answer { value, cluster_id, .. }: Answer<ReplacedView>,
+    ) -> Duration {
+        if let Some(ms) = value.leases_end_in_ms.filter(|_| self.is_forced()) {
+            self.wait_for_leases(ms).await;
+        }
+        if value.outranks {
+            self.report(endpoint, "its first revision is higher, so stop or retire this cluster instead")
+                .await;
+            return SETTLED_PAUSE;
+        }
+        if value.needs_handover.is_some() {
+            return UNSETTLED_PAUSE;
+        }
+        self.clear_report(endpoint);
+        // It may have had no leader.
+        if !value.retired && cluster_id.as_ref() == Some(&self.old.cluster_id) {
+            return UNSETTLED_PAUSE;
+        }
+        cluster_id.into_iter().filter(|_| value.retired).for_each(|id| self.note_retired(id));
+        value.successor_api.into_iter().for_each(|api| self.add_rival(api));
+        SETTLED_PAUSE
+    }
+
+    /// Waits for the leases of a cluster that has served since this one began. After the quiet period, it is too late for that.
+    async fn wait_for_leases(&self, end_in_ms: u64) {
+        if self.service.operating_view().quiet_remaining_ms > 0 {
+            return self.service.stay_quiet_for(end_in_ms).await;
+        }
+        self.service.findings.overlap.lock().get_or_insert_with(|| {
+            let detail = format!(
+                "found at {:.0} that cluster {} or a rival had served after the quiet period, so a lock may have had two holders",
+                Timestamp::now(),
+                self.old.cluster_id
+            );
+            tracing::error!("this node {detail}");
+            detail
+        });
+    }
+
+    /// Returns whether a notice has failed although a rival serves there, for instance because that has another CA.
+    async fn is_unreachable_rival(&self, endpoint: &str, error: &ClientError) -> bool {
+        let has_responded =
+            is_rejection(error) || is_untrusted(error) || matches!(error, ClientError::Protocol { .. });
+        has_responded
+            && probe(address_of(endpoint)).await.is_some_and(|node| {
+                let is_related =
+                    node.cluster_id == self.old.cluster_id || node.replaces.contains(&self.old.cluster_id);
+                node.may_serve && is_related && Some(node.cluster_id) != self.service.cluster_id()
+            })
     }
 
     /// Tries the tokens for as long as `unretired` names a cluster.
@@ -157,13 +230,17 @@ impl Fence<'_> {
                 Ok(Retired::ForGood) => SETTLED_PAUSE,
                 Ok(Retired::UntilResumed) => {
                     self.note_retired(cluster_id);
-                    return self.report(endpoint, None);
+                    return self.clear_report(endpoint);
                 }
                 // The address leads to another cluster.
                 Err(Some(error)) if error.code() == Some(ErrorCode::InvalidField) => REJECTED_PAUSE,
                 Err(Some(error)) => {
-                    if unretired.borrow().is_some() {
-                        self.report(endpoint, Some(&error.to_string()));
+                    // An administrator may have retired it, which the rejection does not show.
+                    let may_serve = probe(address_of(endpoint)).await.is_none_or(|node| node.may_serve);
+                    if may_serve && unretired.borrow().is_some() {
+                        self.report(endpoint, &error.to_string()).await;
+                    } else {
+                        self.clear_report(endpoint);
                     }
                     REJECTED_PAUSE
                 }
@@ -181,7 +258,7 @@ impl Fence<'_> {
     }
 
     fn note_retired(&self, cluster_id: String) {
-        self.service.following.progress.send_if_modified(|progress| progress.retired.insert(cluster_id));
+        self.service.findings.retired.lock().insert(cluster_id);
     }
 
     /// Returns the settings for a call without a token.
@@ -193,6 +270,10 @@ impl Fence<'_> {
         let mut trust = TlsOptions::default().ca_pem(cas.join("\n").as_bytes()).ok();
         if let Some(name) = &contact.tls_name {
             trust = trust.unwrap_or_default().server_name(name).ok();
+        }
+        // A restore knows no CA, and its nodes usually have the settings of the old ones.
+        if self.old.replacement == Replacement::Restored {
+            trust = own_trust(self.service);
         }
         match trust.filter(|_| self.is_secure()) {
             Some(trust) => builder.tls(trust),
@@ -244,23 +325,34 @@ impl Fence<'_> {
         Err(rejection)
     }
 
-    /// Sets or clears the reason why the cluster at an endpoint may serve beside this one.
-    fn report(&self, endpoint: &str, why: Option<&str>) {
+    /// Records why the cluster at an endpoint may serve beside this one, and grants no lock until its leases would have run out.
+    async fn report(&self, endpoint: &str, why: &str) {
+        if !self.is_forced() || self.service.raft.is_retired() {
+            return self.clear_report(endpoint);
+        }
         let cluster_id = &self.old.cluster_id;
-        let place = (cluster_id.clone(), endpoint.to_owned());
-        let progress = &self.service.following.progress;
-        let Some(why) = why.filter(|_| self.is_forced()) else {
-            progress.send_if_modified(|progress| progress.rivals.remove(&place).is_some());
-            return;
-        };
         let detail = printable(&format!(
-            "has replaced cluster {cluster_id}, but may not retire it, so both may grant the same locks; run `holdfast cluster retire` \
-             there, or give this node its admin token and CA with --standby-token-file and --standby-ca-file: {why}"
+            "grants no lock: it has replaced cluster {cluster_id}, but may not retire it or its successor at {endpoint}; stop \
+             that, run `holdfast cluster retire` there, or give this node its admin token and CA: {why}"
         ));
-        if progress.send_if_modified(|progress| progress.rivals.insert(place, detail.clone()).is_none()) {
+        let place = (cluster_id.clone(), endpoint.to_owned());
+        if self.service.findings.rivals.lock().insert(place, detail.clone()).is_none() {
             tracing::error!("this node {detail}");
         }
+        if let Ok(leases) = self.service.known_leases().await {
+            let period_ms = QuietPeriod::Automatic.after(&OldLeases { quiet_ms: 0, ..leases }).period_ms;
+            // The rival may serve until just before the next attempt.
+            self.service.stay_quiet_for(period_ms + REJECTED_PAUSE.as_secs() * 1_000).await;
+        }
     }
+
+    fn clear_report(&self, endpoint: &str) {
+        self.service.findings.rivals.lock().remove(&(self.old.cluster_id.clone(), endpoint.to_owned()));
+    }
+}
+
+fn address_of(url: &str) -> &str {
+    url.split_once("://").map_or(url, |(_, address)| address)
 }
 
 /// The result of a handover.

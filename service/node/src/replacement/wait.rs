@@ -1,64 +1,124 @@
-//! The quiet period of a restored cluster: the time for which it waits for the leases of the old one.
+//! The quiet period of a new cluster: the time for which it waits for the leases of the old one.
 
 use std::time::Duration;
 
-use holdfast_core::SessionId;
-use holdfast_core::domain::SessionSpec;
+use holdfast_api::duration;
+use holdfast_api::terminal::printable;
+use holdfast_core::domain::{Command, OperatingCommand};
+use holdfast_core::limits::QUIET_MS_MAX;
 use holdfast_raft::OldLeases;
+use holdfast_runtime::seeded_bugs::{SeededBug, active};
 
-/// The shortest automatic period. The copy may lack the sessions that began last, and this is twice their default TTL.
-const AUTOMATIC_MS_MIN: u64 = 30_000;
+use crate::service::{Service, ServiceError};
 
-/// The quiet period that a restore is asked for.
+/// The shortest automatic period. The record of leases has only longer ones.
+pub(super) const RECORDED_MS_MIN: u64 = 30_000;
+/// The same if that record may be old or missing. It is the default lease of `lock acquire` and of `@SchedulerLock`.
+const UNRECORDED_MS_MIN: u64 = 600_000;
+/// What an extension adds, so that the next notice finds the period long enough.
+const EXTENSION_SLACK_MS: u64 = 2_000;
+
+/// The quiet period that a new cluster is asked for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum QuietPeriod {
-    /// No new one. The cluster of the copy may have had the rest of its own.
-    Unspecified,
-    /// As long as the longest lease in the copy, or in the data that it replaces.
+    /// As long as any lease that the old cluster is likely to have granted.
     Automatic,
     For(Duration),
 }
 
-/// The quiet period that a restored cluster has.
+/// The quiet period that it has.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Quiet {
     /// Its length from the first start; 0 without one.
     pub period_ms: u64,
-    /// The known session with the longest TTL and lock delay.
-    pub longest: Option<(SessionId, SessionSpec)>,
-    /// Whether it lasts as long as the old cluster's limit of leases, and so covers the sessions that no copy has.
-    pub covers_unseen: bool,
+    /// The reason for that length.
+    pub reason: String,
 }
 
 impl QuietPeriod {
-    /// Returns the period for a state that replaces no other data.
-    pub(crate) fn for_leases(self, leases: OldLeases) -> Quiet {
-        self.resolve(leases, OldLeases::default())
+    pub(crate) const NONE: Self = Self::For(Duration::ZERO);
+
+    /// Returns the period after a cluster with these leases.
+    pub(crate) fn after(self, leases: &OldLeases) -> Quiet {
+        let longest = leases.longest.as_ref().map(|(ms, name)| {
+            (
+                *ms,
+                format!(
+                    "the longest known lease is {}, of session {}",
+                    duration::brief(*ms),
+                    printable(name)
+                ),
+            )
+        });
+        if let Self::For(period) = self {
+            let period_ms = u64::try_from(period.as_millis()).unwrap_or(u64::MAX);
+            let uncovered =
+                longest.filter(|(ms, _)| period_ms < *ms).map(|(_, text)| format!(", although {text}"));
+            return Quiet { period_ms, reason: format!("as requested{}", uncovered.unwrap_or_default()) };
+        }
+        let (least_ms, least) = match leases.lease_ms_max {
+            _ if active(SeededBug::QuietPeriodTooShort) => {
+                return Quiet { period_ms: RECORDED_MS_MIN, reason: String::new() };
+            }
+            Some(ms) => (ms, "the max-ttl allows leases of that length"),
+            None if leases.is_recorded => (RECORDED_MS_MIN, "no lease of the last 30 days was longer"),
+            None => (UNRECORDED_MS_MIN, "this data may lack leases of that length"),
+        };
+        let inherited =
+            (leases.quiet_ms, "the old cluster had that much of its own quiet period left".to_owned());
+        // Of equal ones, this returns the last.
+        let all = [inherited, (least_ms, least.to_owned())].into_iter().chain(longest);
+        let (period_ms, reason) = all.max_by_key(|(ms, _)| *ms).unwrap_or_default();
+        Quiet { period_ms, reason }
+    }
+}
+
+impl Service {
+    /// Returns the leases in this node's state.
+    pub(crate) async fn known_leases(&self) -> Result<OldLeases, ServiceError> {
+        let raft = self.raft.clone();
+        #[expect(
+            clippy::redundant_closure,
+            reason = "the function alone is not generic over the view's lifetime"
+        )]
+        let leases = tokio::task::spawn_blocking(move || raft.read(|view| OldLeases::of(view))).await;
+        Ok(leases.map_err(|_| ServiceError::shutting_down())??)
     }
 
-    /// Returns whether the new cluster is asked to wait for old leases.
-    pub(super) const fn waits(self) -> bool {
-        match self {
-            Self::Unspecified => false,
-            Self::Automatic => true,
-            Self::For(period) => !period.is_zero(),
+    /// Makes the quiet period last at least this long from now, if this node leads.
+    pub(super) async fn stay_quiet_for(&self, ms: u64) {
+        if self.raft.status().leading.is_none() || ms <= self.operating_view().quiet_remaining_ms {
+            return;
+        }
+        let period_ms = ms.saturating_add(EXTENSION_SLACK_MS).min(QUIET_MS_MAX);
+        let command = Command::Operate(OperatingCommand::Quiet { period_ms });
+        // The next notice tries again.
+        if let Err(error) = Box::pin(self.raft.propose(command, None)).await {
+            tracing::debug!(%error, "cannot extend the quiet period");
         }
     }
+}
 
-    /// Returns the period for a state with these leases. Those of the `replaced` data include the ones that began after the backup.
-    pub(super) fn resolve(self, leases: OldLeases, replaced: OldLeases) -> Quiet {
-        let OldLeases { longest, quiet_ms, lease_ms_max } =
-            if self == Self::Automatic { leases.with(replaced) } else { leases };
-        let period_ms = match self {
-            Self::Unspecified => quiet_ms,
-            Self::Automatic => {
-                let lease_ms = longest.as_ref().map_or(0, |(_, spec)| spec.exclusion_ms());
-                lease_ms.max(quiet_ms).max(lease_ms_max.unwrap_or(AUTOMATIC_MS_MIN))
-            }
-            Self::For(period) => u64::try_from(period.as_millis()).unwrap_or(u64::MAX),
-        };
-        Quiet { period_ms, longest, covers_unseen: lease_ms_max.is_some_and(|max| max <= period_ms) }
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_automatic_period_covers_every_lease_that_the_data_can_lack() {
+        for (longest_ms, is_recorded, lease_ms_max, quiet_ms, expected) in [
+            (0, true, None, 0, 30_000),
+            (90_000, true, None, 0, 90_000),
+            (90_000, false, None, 0, 600_000),
+            (900_000, false, None, 0, 900_000),
+            (0, false, Some(5_000), 0, 5_000),
+            (90_000, true, Some(5_000), 0, 90_000),
+            (0, true, Some(5_000), 7_000, 7_000),
+        ] {
+            let longest = Some((longest_ms, "job".to_owned()));
+            let leases = OldLeases { longest, is_recorded, quiet_ms, lease_ms_max };
+            assert_eq!(QuietPeriod::Automatic.after(&leases).period_ms, expected, "{leases:?}");
+        }
     }
 }

@@ -168,6 +168,9 @@ pub struct Service {
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) gossip: Receiver<Arc<GossipSnapshot>>,
     pub(crate) following: Following,
+    pub(crate) findings: crate::replacement::Findings,
+    /// The longest lease of a cluster that has ended for good, in milliseconds.
+    pub(crate) last_lease_ms: tokio::sync::OnceCell<u64>,
     pub(crate) ports: crate::ports::MemberPorts,
 }
 

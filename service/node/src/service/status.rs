@@ -57,7 +57,7 @@ impl Service {
             .chain(self.setting_problems())
             .chain(self.member_warnings())
             .chain(
-                self.following
+                self.findings
                     .rival()
                     .map(|detail| MemberProblem::new(self.api_node_id(), "predecessor".to_owned(), detail)),
             )

@@ -1,5 +1,6 @@
 //! The succession of a cluster, as its members and its clients see it: the handover, and the checks of a client's requests.
 
+use std::cmp::Ordering;
 use std::sync::Arc;
 
 use holdfast_api::operating::OperatingView;
@@ -8,10 +9,12 @@ use holdfast_api::succession::{
 };
 use holdfast_core::access::{Need, Requester};
 use holdfast_core::domain::{
-    Command, HandOver, Predecessor, Rejection, Replacement, SuccessionCommand, SuccessionRejection, Successor,
+    Command, HandOver, LockCommand, Predecessor, Rejection, Replacement, SuccessionCommand,
+    SuccessionRejection, Successor,
 };
 use holdfast_core::{NodeId, Revision};
 use holdfast_raft::ClusterLineage;
+use holdfast_runtime::serving::Serving;
 use holdfast_runtime::tls::Tls;
 use serde::{Deserialize, Serialize};
 
@@ -78,7 +81,7 @@ impl Service {
         view.cluster_id = self.cluster_id().unwrap_or_default();
         view.predecessors = succession.predecessors.iter().map(view_of_predecessor).collect();
         for old in &mut view.predecessors {
-            old.retired |= self.following.has_retired(&old.cluster_id);
+            old.retired |= self.findings.has_retired(&old.cluster_id);
         }
         view.successor = succession.successor.as_ref().map(successor_view);
         view.standby = self.raft.is_standby();
@@ -110,9 +113,11 @@ impl Service {
     ) -> Revised<ReplacedView> {
         let mut view = ReplacedView::default();
         let succession = Arc::clone(&self.lineage().succession);
-        let is_outranked = notice.outranked_below.map(Revision::new).is_some_and(|below| {
-            succession.yields_to(&notice.successor.cluster_id, &notice.cluster_id, below, self.revision())
+        let standing = notice.outranked_below.map(Revision::new).and_then(|rank| {
+            succession.compare(&notice.successor.cluster_id, &notice.cluster_id, rank, self.revision())
         });
+        let is_outranked = standing == Some(Ordering::Less);
+        view.outranks = standing == Some(Ordering::Greater) && self.node_state().is_none();
         let is_named = |own: &String| !self.raft.is_standby() && (*own == notice.cluster_id || is_outranked);
         let Some(own) = self.cluster_id().filter(is_named) else { return self.revised(view) };
 
@@ -136,7 +141,45 @@ impl Service {
             }
         }
         view.retired = view.needs_handover.is_none();
+        view.leases_end_in_ms = self.leases_end_in_ms().await;
         self.revised(view)
+    }
+
+    /// Returns the time until the leases that this node has granted have run out, if its cluster has ended for good.
+    async fn leases_end_in_ms(&self) -> Option<u64> {
+        let has_ended = self.is_replaced() || self.raft.is_removed();
+        let since_ms = u64::try_from(self.raft.since_service().filter(|_| has_ended)?.as_millis()).ok()?;
+        let longest = async || self.known_leases().await.map(|leases| leases.longest_ms());
+        self.last_lease_ms.get_or_try_init(longest).await.ok()?.checked_sub(since_ms)
+    }
+
+    /// Returns why this node grants no locks, for the header `Node-State`.
+    pub fn node_state(&self) -> Option<&'static str> {
+        match self.drain.serving() {
+            Serving::Member | Serving::Stalled => None,
+            Serving::Standby => Some("standby"),
+            Serving::Isolated
+            | Serving::Retired
+            | Serving::Removed
+            | Serving::Withdrawn
+            | Serving::Closing => Some("out-of-service"),
+        }
+    }
+
+    /// Refuses a claim while a rival serves. The quiet period stops only new sessions.
+    pub(super) fn check_no_rival(&self, command: &Command) -> Result<()> {
+        let is_claim = matches!(
+            command.inner(),
+            Command::Acquire(_)
+                | Command::AcquireSet(_)
+                | Command::Lock(LockCommand::Acquire { .. } | LockCommand::AcquireProvisionally { .. })
+        );
+        if is_claim && self.findings.rival().is_some() {
+            return Err(
+                Rejection::Quiet { remaining_ms: self.operating_view().quiet_remaining_ms.max(1) }.into()
+            );
+        }
+        Ok(())
     }
 
     /// Returns the administrator whose standby has this secret, as the sender of an anonymous request.

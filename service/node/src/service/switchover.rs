@@ -11,11 +11,12 @@ use holdfast_api::terminal::printable;
 use holdfast_api::{Applied, ErrorCode};
 use holdfast_core::Revision;
 use holdfast_core::domain::{NewHistory, Rejection, SuccessionRejection};
-use holdfast_raft::{OldLeases, Status};
+use holdfast_raft::Status;
 use holdfast_runtime::seeded_bugs::{SeededBug, active};
 
-use crate::backup::{QuietPeriod, first_revision_now, new_cluster_id, new_history_id};
+use crate::backup::{first_revision_now, new_cluster_id, new_history_id};
 use crate::config::StandbyConfig;
+use crate::replacement::QuietPeriod;
 use crate::service::request::AccessRequest;
 use crate::service::succession::is_address;
 use crate::service::{Caller, ClusterRefusal, Result, Revised, Service, ServiceError, view_of_predecessor};
@@ -218,16 +219,11 @@ impl Service {
             view.predecessor.kept_sessions = true;
             return Ok(());
         }
-        let raft = self.raft.clone();
-        #[expect(
-            clippy::redundant_closure,
-            reason = "the function alone is not generic over the view's lifetime"
-        )]
-        let leases = tokio::task::spawn_blocking(move || raft.read(|view| OldLeases::of(view))).await;
-        let leases = leases.map_err(|_| ServiceError::shutting_down())??;
         let quiet =
             request.quiet_ms.map_or(QuietPeriod::Automatic, |ms| QuietPeriod::For(Duration::from_millis(ms)));
-        view.quiet_ms = quiet.for_leases(leases).period_ms;
+        let quiet = quiet.after(&self.known_leases().await?);
+        view.checks.push(format!("quiet period: {}", quiet.reason));
+        view.quiet_ms = quiet.period_ms;
         view.last_revision = Some(self.revision().as_u64());
         view.complete_as_of = self.following.view().complete_as_of;
         let at_least = Revision::new(request.min_revision.unwrap_or(0));

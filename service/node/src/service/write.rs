@@ -11,6 +11,7 @@ use holdfast_core::domain::{
 use holdfast_runtime::seeded_bugs::{self, SeededBug};
 use serde::{Deserialize, Serialize};
 
+use crate::replacement::NewLease;
 use crate::service::forward::{Lane, Operation};
 use crate::service::request::AccessRequest;
 use crate::service::route::Effect;
@@ -158,8 +159,14 @@ impl Service {
             command = command.on_behalf_of(requester);
         }
 
+        self.raft.note_request();
+        self.check_no_rival(&command)?;
+        let lease = NewLease::of(&command);
         let applied = self.raft.propose(command, replay).await;
         let applied = applied.map_err(|error| ServiceError::of_proposal(error, effect != Effect::Once))?;
+        if let Some(lease) = lease.filter(|_| applied.outcome.is_ok()) {
+            lease.record(&self.raft).await;
+        }
         match applied.outcome {
             Ok(value) => Ok(Revised { value, revision: applied.revision }),
             // These are not stored under the idempotency key.

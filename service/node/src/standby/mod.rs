@@ -8,21 +8,17 @@
 //! | `primary` | The addresses of the primary, and the calls to it besides the polls. |
 //! | `checks` | The checks before a switch. |
 //! | `takeover` | Makes it a member. |
-//! | `fence` | Retires the cluster that it has replaced. |
 //! | `start_over` | Makes a node of a replaced cluster a standby of the successor. |
 //!
 //! It is complete as of the time at which it *sent* a poll, once it has synced all entries up to that poll's read index.
 
 mod checks;
-mod fence;
 mod load;
 mod poll;
 mod primary;
 mod problem;
 mod start_over;
 mod takeover;
-
-use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_api::operating::StandbyView;
 use jiff::Timestamp;
@@ -31,10 +27,10 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 pub(crate) use self::checks::Checks;
-pub(crate) use self::fence::retire_predecessors;
 pub(crate) use self::poll::follow;
 pub(crate) use self::primary::{
-    contact_of_primary, find_promoted_standby, primary_client, primary_endpoints, url_like,
+    configured_ca, contact_of_primary, find_promoted_standby, own_trust, primary_client, primary_endpoints,
+    url_like,
 };
 use self::problem::Problem;
 pub(crate) use self::start_over::{follow_successor, is_replaced_member, log_start_over};
@@ -80,12 +76,8 @@ struct Progress {
     join_token: Option<String>,
     /// An admin token of its primary, if a request for a switch had one.
     primary_token: Option<String>,
-    /// The replaced clusters that have confirmed their retirement.
-    retired: BTreeSet<String>,
     /// The time at which this process asked for its takeover.
     switch_began: Option<Instant>,
-    /// After a takeover, the reasons why replaced clusters may still serve, by their id and endpoint.
-    rivals: BTreeMap<(String, String), String>,
 }
 
 impl Default for Following {
@@ -116,13 +108,8 @@ impl Following {
         self.progress.send_modify(|progress| progress.primary_token = token);
     }
 
-    fn primary_token(&self) -> Option<String> {
+    pub(crate) fn primary_token(&self) -> Option<String> {
         self.progress.borrow().primary_token.clone()
-    }
-
-    /// Returns whether a replaced cluster has confirmed its retirement to this process.
-    pub(crate) fn has_retired(&self, cluster_id: &str) -> bool {
-        self.progress.borrow().retired.contains(cluster_id)
     }
 
     pub(crate) fn view(&self) -> StandbyView {
@@ -152,11 +139,6 @@ impl Following {
     /// Records that this process has just found its primary ready to hand over, or out of service.
     pub(crate) fn expect_handover(&self) {
         self.progress.send_modify(|progress| progress.switch_began = Some(Instant::now()));
-    }
-
-    /// Returns the reason why a cluster that this one has replaced may still serve, if it was reached and not retired.
-    pub(crate) fn rival(&self) -> Option<String> {
-        self.progress.borrow().rivals.values().next().cloned()
     }
 
     fn report(&self, problem: Option<Problem>) {

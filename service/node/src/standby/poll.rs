@@ -60,6 +60,7 @@ pub(crate) async fn follow(service: Arc<Service>) {
     };
     follower.resume().await;
     let mut turn = 0;
+    let mut was_silent = false;
     while follower.service.raft.is_standby() {
         if let Err(problem) = follower.act_on_state().await {
             follower.service.following.report(Some(problem));
@@ -73,15 +74,20 @@ pub(crate) async fn follow(service: Arc<Service>) {
             return;
         } else {
             let joining = primary::way_to_join(&follower.service, &follower.config);
-            let endpoints = match &joining {
+            let mut endpoints = match &joining {
                 Some(joining) => joining.endpoints.clone(),
                 None => primary::endpoints(&follower.service, &follower.config),
             };
             let config = joining.unwrap_or_else(|| follower.config.clone());
+            if was_silent && endpoints.len() > 1 {
+                let responding = primary::responding(&config, &endpoints).await;
+                endpoints = if responding.is_empty() { endpoints } else { responding };
+            }
             let endpoint =
                 follower.redirect.take().unwrap_or_else(|| endpoints[turn % endpoints.len()].clone());
             turn += 1;
             if let Err(problem) = Box::pin(follower.follow_member(&config, &endpoint)).await {
+                was_silent = problem.cause == "unreachable";
                 if problem.cause == Problem::DENIED {
                     follower.note_denial().await;
                 }

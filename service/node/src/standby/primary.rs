@@ -87,7 +87,7 @@ pub(super) async fn secret(service: &Service) -> Option<String> {
 }
 
 /// Returns the certificates in `--standby-ca-file`, and nothing else that it has. Blocks briefly.
-pub(super) fn configured_ca(service: &Service) -> Option<String> {
+pub(crate) fn configured_ca(service: &Service) -> Option<String> {
     let file = std::fs::File::open(service.config.standby.as_ref()?.ca_file.as_ref()?).ok()?;
     let pem = holdfast_api::text::read(file, CA_BYTES_MAX).ok()?;
     Some(pki::inspect(&pem).ok()?.into_iter().map(|certificate| certificate.pem).collect())
@@ -116,7 +116,7 @@ pub(crate) fn primary_client(service: &Service, config: &StandbyConfig) -> Resul
 }
 
 /// Returns the settings that verify the members of this node's own cluster, if it has TLS.
-pub(super) fn own_trust(service: &Service) -> Option<TlsOptions> {
+pub(crate) fn own_trust(service: &Service) -> Option<TlsOptions> {
     let tls = service.config.tls.as_ref()?;
     TlsOptions::default().ca_file(&tls.ca).ok()?.server_name(&tls.name).ok()
 }
@@ -195,4 +195,14 @@ pub(crate) async fn find_promoted_standby(service: Arc<Service>) {
             service.following.progress.send_modify(|progress| progress.promoted_standby = Some(api));
         }
     }
+}
+
+/// Asks all of these endpoints at once, and returns those at which a node responds. Each silent one would otherwise take its whole
+/// timeout before the next is tried.
+pub(super) async fn responding(config: &StandbyConfig, endpoints: &[String]) -> Vec<String> {
+    let responds = async |endpoint: &String| {
+        let answer = config.client_at(endpoint, SEARCH_PERIOD).ok()?.succession().await;
+        matches!(answer, Ok(_) | Err(ClientError::Problem(_))).then(|| endpoint.clone())
+    };
+    join_all(endpoints.iter().map(responds)).await.into_iter().flatten().collect()
 }

@@ -2,7 +2,7 @@
 //!
 //! The two logs have gone separate ways, so the node moves its data aside, and loads the successor's state as a new node. The old data
 //! is deleted after the load if the successor has all of its writes, and otherwise stays. A node with such writes waits for an
-//! administrator: a member until it gets `--standby-of`, and a standby until it is asked to join. A restored copy never counts as a successor, because it can be a drill.
+//! administrator: a member until it gets `--standby-of`, and a standby until it is asked to join. A restored cluster does not count.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use futures_util::future::select_ok;
 use holdfast_api::client::Client;
+use holdfast_runtime::serving::Serving;
 use holdfast_storage::data_dir::DataDir;
 
 use super::primary::ASK_TIMEOUT;
@@ -58,13 +59,15 @@ pub(crate) async fn is_replaced_member(config: &NodeConfig, data: &DataDir) -> O
     (!is_lossy || !data.was_standby()).then_some(is_lossy)
 }
 
-/// Runs on a member until its cluster has handed over to the one at `--standby-of`.
+/// Runs on a member until its cluster has handed over to the one at `--standby-of`. One that has missed the handover learns of it
+/// only there, because the other members leave.
 pub(crate) async fn follow_successor(service: Arc<Service>) {
     let Some((config, cluster_id)) = service.config.standby.as_ref().zip(service.cluster_id()) else {
         return;
     };
     loop {
-        if service.is_replaced() && ask_all(config, &cluster_id).await == Some(Inheritance::Complete) {
+        let may_be_replaced = service.is_replaced() || service.drain.serving() == Serving::Isolated;
+        if may_be_replaced && ask_all(config, &cluster_id).await == Some(Inheritance::Complete) {
             return start_over(&service, Inheritance::Complete).await;
         }
         tokio::time::sleep(ASK_PERIOD).await;

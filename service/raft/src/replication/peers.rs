@@ -293,8 +293,14 @@ impl PeerService for RaftPeers {
     async fn admit(&self, hello: &Hello) -> Result<(), HandshakeRejection> {
         let node = self.handle.status().node;
         // This is first, because a member of a recovered cluster dials the node that had this address. It must learn that it is
-        // out, or it would form a quorum with the other old members.
-        match self.handle.read(|view| view.is_removed(hello.from)) {
+        // out, or it would form a quorum with the other old members. A copy has replaced no cluster, and so ends none.
+        let lineage = self.handle.lineage();
+        let mut related = lineage
+            .cluster_id
+            .iter()
+            .chain(lineage.succession.predecessors.iter().map(|old| &old.cluster_id));
+        let is_related = related.any(|id| *id == hello.cluster_id);
+        match self.handle.read(|view| Ok(is_related && view.is_removed(hello.from)?)) {
             Ok(false) => {}
             Ok(true) => return Err(HandshakeRejection::Removed),
             Err(_) => return Err(HandshakeRejection::NotAccepting),

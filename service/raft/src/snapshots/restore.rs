@@ -42,11 +42,16 @@ pub fn stored_policy(state: &StateDb) -> io::Result<Arc<Policy>> {
     Ok(Arc::clone(load_machine(state)?.policy()))
 }
 
+/// The level from which leaders record the longest lease.
+const LEVEL_OF_LEASE_RECORD: Level = Level(7);
+
 /// The leases that can outlive the cluster of a restored state.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct OldLeases {
-    /// The session with the longest TTL and lock delay.
-    pub longest: Option<(SessionId, SessionSpec)>,
+    /// The longest TTL plus lock delay in milliseconds, of a live session or in the cluster's record, and the name of that session.
+    pub longest: Option<(u64, String)>,
+    /// Whether the cluster has kept that record.
+    pub is_recorded: bool,
     /// The rest of that cluster's own quiet period, in milliseconds.
     pub quiet_ms: u64,
     /// That cluster's limit of leases, which also covers the sessions that the state lacks.
@@ -54,19 +59,36 @@ pub struct OldLeases {
 }
 
 impl OldLeases {
-    /// Returns the leases of both.
+    /// Adds the leases of other data.
     #[must_use]
     pub fn with(self, other: Self) -> Self {
-        let longest =
-            other.longest.into_iter().chain(self.longest).max_by_key(|(_, spec)| spec.exclusion_ms());
-        let lease_ms_max = self.lease_ms_max.max(other.lease_ms_max);
-        Self { longest, quiet_ms: self.quiet_ms.max(other.quiet_ms), lease_ms_max }
+        Self {
+            longest: self.longest.max(other.longest),
+            is_recorded: self.is_recorded,
+            quiet_ms: self.quiet_ms.max(other.quiet_ms),
+            lease_ms_max: self.lease_ms_max.max(other.lease_ms_max),
+        }
+    }
+
+    /// Returns the length and the name of a session's lease.
+    #[must_use]
+    pub fn of_session(id: &SessionId, spec: &SessionSpec) -> (u64, String) {
+        (spec.exclusion_ms(), if spec.name.is_empty() { id.to_string() } else { spec.name.clone() })
+    }
+
+    /// Returns the length of the longest lease.
+    #[must_use]
+    pub fn longest_ms(&self) -> u64 {
+        self.longest.as_ref().map_or(0, |(ms, _)| *ms)
     }
 
     /// Returns the leases of a state. It reads all sessions.
     pub fn of(view: &View<'_, impl Tables>) -> Result<Self, Fault> {
+        let live = view.longest_session()?.map(|(id, spec)| Self::of_session(&id, &spec));
+        let recorded = view.longest_lease()?.map(|lease| (lease.lease_ms, lease.name));
         Ok(Self {
-            longest: view.longest_session()?,
+            longest: live.max(recorded),
+            is_recorded: view.meta()?.level >= LEVEL_OF_LEASE_RECORD,
             quiet_ms: view.operating_state()?.quiet_until.ms_since(view.meta()?.time),
             lease_ms_max: view.succession()?.lease_ms_max,
         })

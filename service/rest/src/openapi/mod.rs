@@ -246,9 +246,14 @@ fn headers() -> Value {
             json!("7f3a"),
         ),
         header::CLUSTER_REPLACES: header(
-            "Ids of the clusters that this one has replaced, the newest first. After a forced switch, one entry stands for all other successors of the old cluster. A client that has seen them repeats them in `Replaced-Clusters`, and their nodes then reject its requests.",
+            "Ids of the clusters that this one has replaced, the newest first. After a forced switch, a recovery or a restore, one entry stands for all other successors of the old cluster. A client that has seen them repeats them in `Replaced-Clusters`, and their nodes then reject its requests.",
             text("^[A-Za-z0-9_.-]{1,64}(, [A-Za-z0-9_.-]{1,64})*$"),
             json!("5b1d, 9c0e"),
+        ),
+        header::NODE_STATE: header(
+            "Present on a node that grants no locks: a standby, or a member that is retired, removed, stopping or without a quorum.",
+            text("^(standby|out-of-service)$"),
+            json!("standby"),
         ),
         header::SERVED_BY: header(
             "Id of the node that executed the request. For a forwarded request, and for a read that the leader confirmed, this is the leader.",

@@ -406,6 +406,7 @@ pub(super) fn header_references(own: &[&str]) -> Value {
         header::REVISION,
         header::CLUSTER_ID,
         header::CLUSTER_REPLACES,
+        header::NODE_STATE,
         header::SERVED_BY,
         header::LEADER_ADDRESS,
         header::REQUEST_ID,

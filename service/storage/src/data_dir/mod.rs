@@ -23,7 +23,10 @@ use bytes::Bytes;
 use holdfast_core::NodeId;
 use parking_lot::Mutex;
 pub use repair::{Repair, RepairError};
-pub use restoring::{NewDirectory, Occupant, RestoreTarget, Restored, replaced_by_restore};
+pub use restoring::{
+    NewDirectory, Occupant, RestoreTarget, Restored, record_old_clusters, recorded_old_clusters,
+    replaced_by_restore,
+};
 use rustix::fs::FlockOperation;
 use serde::{Deserialize, Serialize};
 pub use standby::StandbyMarker;

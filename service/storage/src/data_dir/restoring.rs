@@ -12,16 +12,15 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use holdfast_core::NodeId;
-use holdfast_runtime::tls::AccessMode;
 use rustix::fs::{CWD, RenameFlags};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use super::aside;
 use super::{
     DataDir, FIRST_START, IDENTITY, NodeIdentity, OpenError, RESTORED, STATE, check_empty, clear, complete,
     create_layout, io_error, lock, names_in, new_node_id, read, read_identity, remove, sync_parent, write,
 };
-use super::{access_mode, aside};
 use crate::durable;
 use crate::record::RecordKind;
 use crate::reserve::RESERVE;
@@ -40,6 +39,20 @@ pub struct Restored {
 /// The file that names the node whose data a restore has replaced, kept until the restored node first starts.
 const REPLACED_NODE: &str = "REPLACED_NODE";
 const REPLACED_RECORD: RecordKind = RecordKind { what: "replaced node", version: 1 };
+
+/// The file with the clusters that must not run when the restored node first starts.
+const OLD_CLUSTERS: &str = "OLD_CLUSTERS";
+const OLD_CLUSTERS_RECORD: RecordKind = RecordKind { what: "old clusters", version: 1 };
+
+/// Records the clusters that a restored directory replaces, until its node first starts.
+pub fn record_old_clusters(root: &Path, clusters: &impl Serialize) -> Result<(), OpenError> {
+    write_record(root, OLD_CLUSTERS, OLD_CLUSTERS_RECORD, clusters)
+}
+
+/// Returns that record, if the directory has one.
+pub fn recorded_old_clusters<T: DeserializeOwned>(root: &Path) -> Result<Option<T>, OpenError> {
+    read_optional(root, OLD_CLUSTERS, OLD_CLUSTERS_RECORD)
+}
 
 /// Returns the folder with the data that was in use before one or more restores made this directory, if it still exists.
 pub fn replaced_by_restore(root: &Path) -> Option<PathBuf> {
@@ -157,9 +170,9 @@ impl NewDirectory {
         self.root.join(STATE).join(&self.state)
     }
 
-    /// Records the access mode that its data inherits.
-    pub fn record_access_mode(&self, mode: AccessMode) -> Result<(), OpenError> {
-        access_mode::record_access_mode(&self.root, mode)
+    /// The directory being built.
+    pub fn root(&self) -> &Path {
+        &self.root
     }
 
     /// Durably installs the directory with `identity`. Returns the new path of the data that it replaced.
@@ -256,9 +269,10 @@ impl DataDir {
     /// # Errors
     /// [`OpenError::Io`].
     pub fn forget_restore(&self) -> Result<(), OpenError> {
-        let replaced = self.root.join(REPLACED_NODE);
-        if replaced.exists() {
-            remove(&replaced)?;
+        for note in [REPLACED_NODE, OLD_CLUSTERS].map(|name| self.root.join(name)) {
+            if note.exists() {
+                remove(&note)?;
+            }
         }
         remove(&self.root.join(RESTORED))?;
         durable::sync_dir(&self.root).map_err(|source| io_error("sync", &self.root, source))

@@ -35,7 +35,7 @@ pub(crate) async fn run_steps(suite: &Suite, cluster: &KubeCluster) -> Result<Ba
 impl BackupFile {
     /// Returns the `spec.bootstrap` that restores it.
     pub(crate) fn bootstrap(&self) -> Value {
-        json!({ "fromBackup": { "claimName": PVC, "file": self.file } })
+        json!({ "fromBackup": { "claimName": PVC, "file": self.file, "copy": true } })
     }
 
     /// Checks that a restored cluster has the data, and reissues no fencing token.

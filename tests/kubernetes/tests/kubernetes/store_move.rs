@@ -153,7 +153,8 @@ pub(crate) async fn from_backup(kube: &Kube) -> Result<()> {
     }
     let cluster = KubeCluster::named(kube, "copy");
     let mut spec = images::spec(1);
-    spec["bootstrap"] = json!({"fromBackup": {"claimName": "snapshots", "file": "from-etcd.db"}});
+    spec["bootstrap"] =
+        json!({"fromBackup": {"claimName": "snapshots", "file": "from-etcd.db", "quietSeconds": 0}});
     spec["etcd"] = json!({"enabled": true, "namespace": "kubernetes"});
     kube.make("HoldfastCluster", &cluster.name, &spec).await?;
     cluster.settled().await?;

@@ -53,7 +53,7 @@ impl Health {
 /// Each check has a new connection, so that it fails when the program no longer listens.
 async fn get(url: reqwest::Url) -> Result<(), String> {
     let path = url.path().to_owned();
-    match crate::plain_http::client()?.get(url).send().await {
+    match holdfast_runtime::plain_http::client()?.get(url).send().await {
         Ok(response) if response.status().as_u16() < 400 => Ok(()),
         Ok(response) => Err(format!("GET {path}: {}", response.status())),
         Err(error) => {

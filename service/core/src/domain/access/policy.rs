@@ -141,7 +141,7 @@ impl<T: Tables> Entry<'_, '_, T> {
         let managed =
             self.policy.records(Kind::Binding).filter(|stored| !stored.record.managed_by.is_empty());
         let is_suspect = |stored: &&StoredRecord| {
-            kind == RestoreKind::Backup && matches!(stored.record.spec, Spec::Token(_))
+            kind != RestoreKind::Recovery && matches!(stored.record.spec, Spec::Token(_))
         };
         let records = self.policy.records(Kind::Token).filter(is_suspect).chain(managed).take(PAGE_ROWS_MAX);
         let records = Vec::from_iter(records.map(|stored| stored.record.clone()));

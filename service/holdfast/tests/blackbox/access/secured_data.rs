@@ -241,7 +241,7 @@ async fn only_permissive_and_then_an_explicit_open_lower_the_mode_of_data_and_of
         [&scratch.path().join("backup"), restored.data_dir()].map(|path| path.display().to_string());
     let shell = Shell::at(&[node.api_url()])?;
     shell.text(&["backup", "--stale", &backup])?;
-    shell.text(&["restore", &backup, "--data-dir", &dir, "--quiet-period", "0s"])?;
+    shell.text(&["restore", &backup, "--data-dir", &dir, "--copy"])?;
     restored.start()?;
     wait_serves(&restored, &anonymous).await
 }

@@ -13,11 +13,11 @@ async fn a_restore_suspends_static_tokens_drops_managed_bindings_and_lists_the_o
 
 #[tokio::test]
 async fn a_recovery_from_a_backup_does_the_same() -> Result<()> {
-    check_access_after(&["recover", "--force", "--cluster-id", "lost", "--from-backup"]).await
+    check_access_after(&["recover", "--cluster-id", "lost", "--from-backup"]).await
 }
 
 async fn check_access_after(command: &[&str]) -> Result<()> {
-    let cluster = Cluster::start_secure(1, AccessMode::Enforced).await?;
+    let mut cluster = Cluster::start_secure(1, AccessMode::Enforced).await?;
     let old_shell = cluster.shell()?.with_env("HOLDFAST_TOKEN", cluster.security().admin_token());
     // The next token is dated after this, most likely in the same second.
     old_shell.text(&["access", "revoke", "token:nightly"])?;
@@ -40,6 +40,7 @@ async fn check_access_after(command: &[&str]) -> Result<()> {
     let backup = backup.to_str().context("a path")?;
     let data_dir = data_dir.to_str().context("a path")?;
     cluster.shell()?.with_env("HOLDFAST_TOKEN", &token).text(&["backup", backup])?;
+    cluster.kill_all()?;
     let output = Shell::without_endpoint()?.text(&[command, &[backup, "--data-dir", data_dir]].concat())?;
     ensure!(output.contains("tokens    2 suspended"), "{output}");
     ensure!(output.contains("bindings  1 restored") && !output.contains("sa:billing"), "{output}");

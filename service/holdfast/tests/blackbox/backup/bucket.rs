@@ -113,6 +113,7 @@ impl Fixture {
         ensure!(!fs::exists(&data)?, "a failed restore left a directory");
         self.shell.text(&[
             "restore",
+            "--copy",
             &url,
             "--data-dir",
             &data,

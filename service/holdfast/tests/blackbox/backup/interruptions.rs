@@ -80,6 +80,8 @@ fn killed_restores(shell: &Shell, folder: &Path) -> Result<()> {
     let file = text(&file)?;
     let new_dir = text(&new)?;
     let used_dir = text(&used)?;
+    // None of these is started, so the source goes on.
+    let shell = shell.clone().with_env("HOLDFAST_RESTORE_IGNORE", "primary");
     shell.text(&["restore", &file, "--data-dir", &used_dir])?;
     let mut killed = 0;
     for after in KILLED_AFTER_MS {

@@ -39,7 +39,7 @@ impl RestoredCluster {
         let scratch = Scratch::durable()?;
         let node = Node::new(&binary, scratch.path(), "r0", NodeOptions::default())?;
         let mut restore = Command::new(binary.path());
-        restore.arg("restore").arg(backup).arg("--data-dir").arg(node.data_dir());
+        restore.arg("restore").arg(backup).args(["--copy", "--data-dir"]).arg(node.data_dir());
         restore.envs(bug.map(|bug| ("HOLDFAST_SEEDED_BUG", bug)));
         let output = restore.output().context("run holdfast restore")?;
         ensure!(output.status.success(), "{output:?}");

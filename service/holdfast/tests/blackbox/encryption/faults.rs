@@ -189,7 +189,7 @@ async fn a_restore_without_the_old_key_warns_and_its_repetition_with_the_key_rea
     wait_complete(&cluster, 1).await?;
     let backup = file.path().with_file_name("backup").display().to_string();
     Shell::at(&cluster.endpoints())?.text(&["backup", &backup])?;
-    let _session = client(&cluster)?.session(std::time::Duration::from_secs(600)).start().await?;
+    let _session = client(&cluster)?.session(std::time::Duration::from_secs(900)).start().await?;
     cluster.node_mut(0).kill()?;
 
     let shell = Shell::without_endpoint()?;
@@ -201,7 +201,7 @@ async fn a_restore_without_the_old_key_warns_and_its_repetition_with_the_key_rea
 
     let informed = shell.run(&[&restore[..], &[&file.flag()]].concat())?;
     let text = String::from_utf8(informed.stdout)?;
-    ensure!(text.contains("in the first 10m0s after"), "{text}");
+    ensure!(text.contains("in the first 15m0s after"), "{text}");
     ensure!(!String::from_utf8(informed.stderr)?.contains("old key"));
     Ok(())
 }

@@ -120,7 +120,11 @@ async fn move_in_and_out(installer: &str, count: usize) -> Result<()> {
     let options = NodeOptions { args: vec!["--etcd-namespace=kube".to_owned()], env: Vec::new() }.with_etcd();
     let node = Node::new(&Binary::locate()?, files.path(), "restored", options.clone())?;
     let mut restore = Command::new(node.binary().path());
-    restore.arg("restore").arg(&file).args(["--etcd-namespace=kube", "--data-dir"]).arg(node.data_dir());
+    restore
+        .arg("restore")
+        .arg(&file)
+        .args(["--etcd-namespace=kube", "--quiet-period=0s", "--data-dir"])
+        .arg(node.data_dir());
     let report = output(restore, "").await?;
     ensure!(
         ["alice", "readers", &format!("revision {last} "), &format!(" {},", keys.len())]
@@ -168,10 +172,19 @@ async fn a_gzipped_snapshot_is_verified_and_moved_with_its_warnings() -> Result<
 
     let file = format!("{}.gz", file.display());
     let data = scratch.path().join("data").display().to_string();
+    let unchosen = shell.refusal(2, &["restore", &file, "--data-dir", &data])?;
+    ensure!(unchosen.contains("--quiet-period 0s or --move") && !std::fs::exists(&data)?, "{unchosen}");
     let moved = shell.text(&["restore", &file, "--move", "--data-dir", &data])?;
     ensure!(moved.contains(&format!("revision  {}:", last + 1_000_000)), "{moved}");
-    let long =
-        shell.text(&["restore", &file, "--force", "--min-revision=7000000000000000", "--data-dir", &data])?;
+    let long = shell.text(&[
+        "restore",
+        &file,
+        "--force",
+        "--quiet-period=0s",
+        "--min-revision=7000000000000000",
+        "--data-dir",
+        &data,
+    ])?;
     ensure!(long.contains("Lua") && !moved.contains("Lua"), "{long}");
     let again = shell.text(&["restore", &file, "--force", "--move", "--data-dir", &data])?;
     // The earlier restore has taken one revision, to raise its level.
@@ -205,8 +218,10 @@ async fn a_damaged_snapshot_is_rejected_and_leaves_nothing() -> Result<()> {
         (whole.clone(), "longer than 4096 bytes"),
     ] {
         std::fs::write(&file, bytes)?;
-        let error =
-            shell.refusal(1, &["restore", &file.to_string_lossy(), "--data-dir", &data.to_string_lossy()])?;
+        let error = shell.refusal(
+            1,
+            &["restore", &file.to_string_lossy(), "--move", "--data-dir", &data.to_string_lossy()],
+        )?;
         ensure!(error.contains(cause) && !data.exists(), "{error}");
     }
     Ok(())
@@ -225,7 +240,7 @@ async fn a_restored_lease_belongs_to_those_who_may_write_its_keys() -> Result<()
     save(address, &file).await?;
     let node = Node::new(&Binary::locate()?, files.path(), "restored", NodeOptions::default().with_etcd())?;
     let data = node.data_dir().to_string_lossy().into_owned();
-    Shell::without_endpoint()?.text(&["restore", &file.to_string_lossy(), "--data-dir", &data])?;
+    Shell::without_endpoint()?.text(&["restore", &file.to_string_lossy(), "--move", "--data-dir", &data])?;
     let mut cluster = Cluster::resume(vec![node], files).await?;
     cluster.set_security(&holdfast_tests::harness::Security::generate()?)?;
     cluster.restart_in(0, AccessMode::Enforced).await?;

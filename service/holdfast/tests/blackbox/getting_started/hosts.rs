@@ -73,8 +73,11 @@ async fn data_is_private_and_a_restore_from_a_pipe_keeps_the_mode_and_owner() ->
         let mut backup =
             shell.command(&["backup", "-"]).stdout(Stdio::piped()).stderr(Stdio::null()).spawn()?;
         let pipe = backup.stdout.take().context("no pipe")?;
-        let restored =
-            shell.command(&["restore", source, "--force", "--data-dir"]).arg(&dir).stdin(pipe).output()?;
+        let restored = shell
+            .command(&["restore", source, "--force", "--ignore=primary", "--data-dir"])
+            .arg(&dir)
+            .stdin(pipe)
+            .output()?;
         ensure!(backup.wait()?.success() && restored.status.success(), "{restored:?}");
         Ok((fs::metadata(&dir)?.mode() & 0o777, fs::metadata(dir.join("log/CURRENT"))?.uid()))
     };

@@ -295,7 +295,7 @@ async fn a_raised_level_keeps_old_builds_from_joining_snapshots_and_backups() ->
         Ok(())
     };
     new_build(&["backup", backup])?;
-    let restore = ["restore", backup, "--data-dir", restored];
+    let restore = ["restore", backup, "--copy", "--data-dir", restored];
     let message = shell.refusal(EXIT_DATA_NEWER, &restore)?;
     ensure!(
         message.contains(&format!("at cluster level {NEXT}")) && !scratch.path().join("restored").exists(),

@@ -1,6 +1,7 @@
 //! A new cluster takes over from an old one, without a second holder of any lock.
 
 mod moving;
+mod old_cluster;
 mod quiet;
 mod retirement;
 mod standby;

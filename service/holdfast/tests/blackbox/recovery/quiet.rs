@@ -12,11 +12,12 @@ use holdfast_etcd_wire::{
 use holdfast_tests::harness::{Cluster, GrpcClient, NodeOptions, Scratch, Shell};
 
 use super::{
-    NAMESPACE, Successor, check_value, client, cluster_id, get, impatient, problem_of, put, refusal, run,
+    NAMESPACE, Successor, check_value, client, cluster_id, get, impatient, problem_of, put, refusal,
+    rejected, run,
 };
 
 /// Backs up a cluster, and returns the file.
-async fn back_up(cluster: &Cluster, scratch: &Scratch) -> Result<String> {
+pub(super) async fn back_up(cluster: &Cluster, scratch: &Scratch) -> Result<String> {
     let file = scratch.path().join("backup").display().to_string();
     run(&Shell::at(&cluster.endpoints())?, &["backup", &file]).await?;
     Ok(file)
@@ -31,6 +32,7 @@ async fn config_is_served_at_once_and_a_lock_only_after_the_period_even_across_a
     let held = client(&old)?.lock(NAMESPACE, "job").acquire().await?;
     let scratch = Scratch::new()?;
     let file = back_up(&old, &scratch).await?;
+    drop(old);
     let successor = Successor::new(NodeOptions::default())?;
     let restore = ["restore", &file, "--data-dir", &successor.data_dir(), "--quiet-period", "8s"];
     run(&Shell::without_endpoint()?, &restore).await?;
@@ -52,35 +54,40 @@ async fn config_is_served_at_once_and_a_lock_only_after_the_period_even_across_a
 }
 
 #[tokio::test]
-async fn the_automatic_period_is_the_longest_lease_and_an_administrator_can_end_it() -> Result<()> {
+async fn the_automatic_period_is_the_longest_recent_lease_and_an_administrator_can_end_it() -> Result<()> {
     let old = Cluster::start(1).await?;
-    let session = client(&old)?.session(Duration::from_secs(100)).lock_delay(Duration::from_secs(20));
-    let _session = session.id("long").start().await?;
+    let session = client(&old)?.session(Duration::from_secs(700)).lock_delay(Duration::from_secs(20));
+    session.id("long").start().await?.end().await?;
     let scratch = Scratch::new()?;
     let file = back_up(&old, &scratch).await?;
+    drop(old);
     let successor = Successor::new(NodeOptions::default())?;
-    let restore = ["restore", &file, "--data-dir", &successor.data_dir(), "--quiet-period", "auto"];
-    let text = run(&Shell::without_endpoint()?, &restore).await?;
-    ensure!(text.contains("in the first 2m0s after") && text.contains("session long"), "{text}");
+    let text =
+        run(&Shell::without_endpoint()?, &["restore", &file, "--data-dir", &successor.data_dir()]).await?;
+    ensure!(text.contains("in the first 12m0s after") && text.contains("session long"), "{text}");
 
     let new = successor.start().await?;
     let shell = Shell::at(&new.endpoints())?;
     let rest = new.metric(0, "holdfast_quiet_period_remaining_seconds").await?;
-    ensure!((60.0..=120.0).contains(&rest), "{rest}");
+    ensure!((660.0..=720.0).contains(&rest), "{rest}");
     ensure!(run(&shell, &["cluster", "status"]).await?.contains("quiet after a restore"));
 
-    run(&shell, &["cluster", "resume"]).await?;
+    let id = cluster_id(&client(&new)?).await?;
+    ensure!(refusal(&shell, 4, &["cluster", "resume"]).await?.contains(&format!("--cluster-id {id}")));
+    rejected(impatient(&client(&new)?).lock(NAMESPACE, "job").acquire().await, "quiet-period")?;
+    run(&shell, &["cluster", "resume", "--cluster-id", &id]).await?;
     client(&new)?.lock(NAMESPACE, "job").acquire().await?;
     Ok(())
 }
 
 #[tokio::test]
-async fn a_restore_without_the_flag_warns_and_keeps_its_behavior() -> Result<()> {
+async fn a_restore_without_flags_waits_for_the_default_lease_of_a_script() -> Result<()> {
     let options = NodeOptions::default();
     let old = Cluster::start_with(1, &options).await?;
     let _held = client(&old)?.lock(NAMESPACE, "job").acquire().await?;
     let scratch = Scratch::new()?;
     let file = back_up(&old, &scratch).await?;
+    drop(old);
     let successor = Successor::new(options)?;
     let shell = Shell::without_endpoint()?;
     let data_dir = successor.data_dir();
@@ -89,14 +96,16 @@ async fn a_restore_without_the_flag_warns_and_keeps_its_behavior() -> Result<()>
     for bad in ["soon", "31d", "-1s"] {
         refusal(&shell, 2, &[&restore[..], &[&format!("--quiet-period={bad}")]].concat()).await?;
     }
-    let output = shell.run(&restore)?;
-    ensure!(output.status.success() && String::from_utf8(output.stderr)?.contains("--quiet-period auto"));
-    // The safer command is no retry of the other, so it must not report success.
-    refusal(&shell, 4, &[&restore[..], &["--quiet-period=auto"]].concat()).await?;
+    let text = run(&shell, &restore).await?;
+    ensure!(
+        text.contains("in the first 10m0s after") && text.contains("cluster resume --cluster-id"),
+        "{text}"
+    );
+    // Another period is no retry, so it must not report success.
+    refusal(&shell, 4, &[&restore[..], &["--quiet-period=1h"]].concat()).await?;
 
     let new = successor.start().await?;
-    let client = client(&new)?;
-    impatient(&client).lock(NAMESPACE, "job").acquire().await?;
+    rejected(impatient(&client(&new)?).lock(NAMESPACE, "job").acquire().await, "quiet-period")?;
     Ok(())
 }
 
@@ -109,7 +118,6 @@ async fn the_automatic_period_covers_the_sessions_of_the_replaced_directory() ->
         let file = back_up(&old, &scratch).await?;
         let session = client(&old)?.session(Duration::from_secs(600)).lock_delay(Duration::from_secs(20));
         let _session = session.id("later").start().await?;
-        client(&old)?.session(Duration::from_secs(900)).start().await?.end().await?;
         if is_killed {
             old.node_mut(0).kill()?;
         } else {
@@ -137,7 +145,7 @@ async fn a_recovery_from_an_etcd_snapshot_ends_its_leases_and_waits_for_them() -
     let old = Cluster::start_with(1, &options).await?;
     old.wait_etcd().await?;
     let etcd = GrpcClient::plain(old.nodes()[0].etcd_address())?;
-    let grant = LeaseGrantRequest { ttl: 90, id: 0 };
+    let grant = LeaseGrantRequest { ttl: 900, id: 0 };
     let id = etcd.call::<_, LeaseResponse>("/etcdserverpb.Lease/LeaseGrant", grant).await?.id;
     for (key, lease) in [("leased", id), ("kept", 0)] {
         let put = PutRequest { key: key.into(), value: "yes".into(), lease, ..PutRequest::default() };
@@ -157,7 +165,7 @@ async fn a_recovery_from_an_etcd_snapshot_ends_its_leases_and_waits_for_them() -
     let dir = successor.data_dir();
     let recover = ["recover", "--data-dir", &dir, "--cluster-id", &old_id, "--from-backup", &file];
     let text = run(&Shell::without_endpoint()?, &recover).await?;
-    ensure!(text.contains("in the first 1m30s after"), "{text}");
+    ensure!(text.contains("in the first 15m0s after"), "{text}");
     let new = successor.start().await?;
     new.wait_etcd().await?;
     check_value(&client(&new)?, "kept", "yes").await?;

@@ -5,6 +5,7 @@ use holdfast_api::client::Client;
 use holdfast_runtime::exit::ExitReason;
 use holdfast_tests::harness::{AccessMode, Cluster, Scratch, Shell};
 
+use super::standby::switchover::wait_ended;
 use super::{NAMESPACE, check_value, client, cluster_id, impatient, put, refusal, rejected, run};
 
 #[tokio::test]
@@ -71,19 +72,17 @@ async fn a_recovery_is_refused_while_a_majority_of_the_old_voters_runs() -> Resu
     let shell = Shell::without_endpoint()?;
     let recover = ["recover", "--data-dir", &dir, "--cluster-id", &old_id];
 
-    for source in [&[][..], &["--from-backup", &backup]] {
-        let error = refusal(&shell, 4, &[&recover, source].concat()).await?;
+    for flags in [&[][..], &["--from-backup", &backup], &["--force"]] {
+        let error = refusal(&shell, 4, &[&recover, flags].concat()).await?;
         ensure!(error.contains("2 of its 3 voters respond"), "{error}");
     }
-    run(&shell, &[&recover[..], &["--force"]].concat()).await?;
+    run(&shell, &[&recover[..], &["--ignore=primary"]].concat()).await?;
 
-    // At its old address, the others would find the new cluster, and stop serving.
+    // At another address, the others learn of the new cluster only from its notices.
     cluster.node_mut(stopped).pick_other_addresses()?;
     cluster.node_mut(stopped).start()?;
     put(&Client::new([cluster.nodes()[stopped].api_url()])?, "key", "new").await?;
-    let health = Shell::at(&cluster.endpoints())?.run(&["cluster", "health"])?;
-    let report = String::from_utf8(health.stdout)?;
-    ensure!(health.status.code() == Some(1) && report.contains("2 clusters are active"), "{report}");
+    wait_ended(&cluster, (stopped + 1) % 3).await?;
     Ok(())
 }
 

@@ -30,7 +30,8 @@ async fn restore(release: Fixture) -> Result<()> {
     let data_dir = node.data_dir().to_string_lossy().into_owned();
     Shell::without_endpoint()?.text(&["backup", "verify", &backup])?;
     let key = release.options().args;
-    let mut restore = vec!["restore", &backup, "--data-dir", &data_dir];
+    // Another test may run the cluster of this backup, at its recorded addresses.
+    let mut restore = vec!["restore", &backup, "--copy", "--data-dir", &data_dir];
     restore.extend(key.iter().map(String::as_str));
     Shell::without_endpoint()?.text(&restore)?;
     let inherited = if has_policy(release)? { AccessMode::Enforced } else { AccessMode::Open };

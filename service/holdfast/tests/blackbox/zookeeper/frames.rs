@@ -66,7 +66,7 @@ async fn the_largest_znode_passes_through_a_restart_a_backup_and_a_snapshot() ->
     let node = Node::new(&Binary::locate()?, files.path(), "restored", options.clone())?;
     let shell = Shell::at(&source.endpoints())?;
     shell.text(&["backup", &backup])?;
-    shell.text(&["restore", &backup, "--data-dir", &node.data_dir().to_string_lossy()])?;
+    shell.text(&["restore", &backup, "--copy", "--data-dir", &node.data_dir().to_string_lossy()])?;
     drop(source);
     let mut cluster = Cluster::resume(vec![node], files).await?;
     let joined = cluster.start_another(&options).await?;

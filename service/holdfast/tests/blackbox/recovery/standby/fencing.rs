@@ -15,7 +15,9 @@ use holdfast_tests::harness::{
 
 use super::switchover::{check_returns_retired, following, switchover, wait_ended};
 use super::{flags, wait_caught_up, wait_cause};
-use crate::recovery::{TIMEOUT, check_value, client, cluster_id, put, refusal, run};
+use crate::recovery::{
+    NAMESPACE, TIMEOUT, check_value, client, cluster_id, impatient, put, refusal, rejected, run,
+};
 
 /// A primary and its standby, each with its own CA and admin token.
 struct Regions {
@@ -134,7 +136,7 @@ async fn a_rejection_from_an_outdated_state_does_not_pause_the_notices() -> Resu
 }
 
 #[tokio::test]
-async fn a_forced_successor_retires_a_cluster_that_was_recovered_without_knowing_of_it() -> Result<()> {
+async fn a_forced_successor_grants_no_lock_beside_a_later_recovery_that_lacks_its_token() -> Result<()> {
     let mut regions = Regions::start().await?;
     let old = cluster_id(&regions.primary.admin()?).await?;
     regions.primary.node_mut(0).kill()?;
@@ -147,8 +149,10 @@ async fn a_forced_successor_retires_a_cluster_that_was_recovered_without_knowing
     put(&regions.primary.admin()?, "key", "recovered").await?;
 
     regions.standby.node_mut(0).start()?;
-    wait_ended(&regions.primary, 0).await?;
-    put(&regions.standby.admin()?, "key", "new").await?;
+    regions.wait_for_rejection().await?;
+    let lock = impatient(&regions.standby.admin()?).lock(NAMESPACE, "job").acquire().await;
+    rejected(lock, "quiet-period")?;
+    put(&regions.primary.admin()?, "key", "stays").await?;
     Ok(())
 }
 

@@ -112,8 +112,14 @@ async fn a_restore_in_the_old_region_never_replaces_the_successor() -> Result<()
             .contains("has a successor")
     );
     let restore = ["restore", &file, "--data-dir", &dir, "--force", "--quiet-period=auto"];
-    ensure!(refusal(&shell, 4, &[&restore[..], &["--yes"]].concat()).await?.contains("has a successor"));
-    run(&shell, &[&restore[..], &["--ignore=successor"]].concat()).await?;
+    ensure!(refusal(&shell, 4, &restore).await?.contains("has a successor"));
+    ensure!(
+        refusal(&shell, 4, &[&restore[..], &["--ignore=successor"]].concat()).await?.contains("still runs")
+    );
+    let forced = ["recover", "--data-dir", &dir, "--cluster-id", &old_id, "--force"];
+    ensure!(refusal(&shell, 4, &forced).await?.contains("has a successor, which runs at"));
+    std::fs::remove_dir_all(&dir)?;
+    run(&shell, &["restore", &file, "--data-dir", &dir, "--copy"]).await?;
     old.node_mut(0).start()?;
     put(&client(&old)?, "key", "drill").await?;
     new.node_mut(0).restart()?;

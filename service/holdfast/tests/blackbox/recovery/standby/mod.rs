@@ -7,7 +7,7 @@ mod interrupted;
 mod lost_writes;
 mod mistakes;
 mod rivals;
-mod switchover;
+pub(super) mod switchover;
 
 use anyhow::{Context, Result};
 use holdfast_api::client::Client;

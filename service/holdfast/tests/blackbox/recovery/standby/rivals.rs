@@ -1,4 +1,5 @@
-//! Of two standbys that took over without knowing of each other, the later one stays, also if either was restored since.
+//! Of two standbys that took over without knowing of each other, the one with the higher first revision stays. A restore or a
+//! recovery raises that, so fencing tokens keep rising.
 
 use anyhow::Result;
 use holdfast_tests::harness::{Cluster, Scratch, Shell};
@@ -50,36 +51,36 @@ impl Rivals {
         self.successors[index].nodes()[0].data_dir().display().to_string()
     }
 
-    async fn check_the_later_stays(mut self) -> Result<()> {
-        for successor in &mut self.successors {
-            successor.node_mut(0).start()?;
-        }
-        let [earlier, later] = &self.successors;
-        wait_ended(earlier, 0).await?;
-        put(&client(later)?, "key", "later").await?;
+    /// Starts the restored one first, because it would refuse to start beside the other.
+    async fn check_stays(mut self, restored: usize) -> Result<()> {
+        self.successors[restored].node_mut(0).start()?;
+        put(&client(&self.successors[restored])?, "key", "restored").await?;
+        self.successors[1 - restored].node_mut(0).start()?;
+        wait_ended(&self.successors[1 - restored], 0).await?;
+        put(&client(&self.successors[restored])?, "key", "stays").await?;
         Ok(())
     }
 }
 
 #[tokio::test]
-async fn the_later_one_stays_after_a_rollback_of_either() -> Result<()> {
+async fn the_one_that_was_rolled_back_stays() -> Result<()> {
     for index in 0..2 {
         let rivals = Rivals::new().await?;
         let dir = rivals.data_dir(index);
         let restore = ["restore", &rivals.backup, "--data-dir", &dir, "--force", "--quiet-period=auto"];
         run(&Shell::without_endpoint()?, &restore).await?;
-        rivals.check_the_later_stays().await?;
+        rivals.check_stays(index).await?;
     }
     Ok(())
 }
 
 #[tokio::test]
-async fn the_later_one_stays_after_a_recovery_of_either() -> Result<()> {
+async fn the_one_that_was_recovered_stays() -> Result<()> {
     for index in 0..2 {
         let rivals = Rivals::new().await?;
         let recover = ["recover", "--data-dir", &rivals.data_dir(index), "--cluster-id", &rivals.ids[index]];
         run(&Shell::without_endpoint()?, &recover).await?;
-        rivals.check_the_later_stays().await?;
+        rivals.check_stays(index).await?;
     }
     Ok(())
 }

@@ -44,7 +44,7 @@ async fn wait_all_caught_up(standbys: &Cluster) -> Result<()> {
 }
 
 /// Waits until the node rejects writes because its cluster is retired or replaced.
-pub(super) async fn wait_ended(node: &Cluster, index: usize) -> Result<()> {
+pub(crate) async fn wait_ended(node: &Cluster, index: usize) -> Result<()> {
     let health = format!("{}/readyz", node.nodes()[index].ops_url());
     let ended =
         poll("the node to end its service", TIMEOUT, async || match node.http().get(&health).send().await {
@@ -317,23 +317,26 @@ async fn a_limit_of_ttls_rejects_longer_sessions_and_sets_the_quiet_period() -> 
     let forced =
         post(&standby, "switchover", json!({ "force": true, "dry_run": true })).await.expect(200).value();
     ensure!(forced["quiet_ms"] == 120_000, "{forced}");
-    ensure!(!warns_of_unseen_sessions(&standby, &[])?);
     Ok(())
 }
 
 #[tokio::test]
-async fn a_forced_switch_warns_if_its_quiet_period_can_miss_a_session() -> Result<()> {
+async fn a_forced_switch_waits_for_the_longest_recent_lease_although_that_has_ended() -> Result<()> {
     let mut primary = Cluster::start(1).await?;
+    client(&primary)?
+        .lock(NAMESPACE, "nightly")
+        .ttl(Duration::from_secs(900))
+        .acquire()
+        .await?
+        .release()
+        .await?;
     let standby = following(&primary.endpoints(), &[]).await?;
     primary.node_mut(0).kill()?;
-    ensure!(warns_of_unseen_sessions(&standby, &[])?);
-    ensure!(!warns_of_unseen_sessions(&standby, &["--quiet-period=15m"])?);
+    let forced =
+        post(&standby, "switchover", json!({ "force": true, "dry_run": true })).await.expect(200).value();
+    ensure!(
+        forced["quiet_ms"] == 900_000 && forced["checks"].to_string().contains("default/nightly"),
+        "{forced}"
+    );
     Ok(())
-}
-
-fn warns_of_unseen_sessions(standby: &Cluster, flags: &[&str]) -> Result<bool> {
-    let flags = [&["--force", "--dry-run"], flags].concat();
-    let output = Shell::without_endpoint()?.run(&switchover(&standby.endpoints(), &flags))?;
-    ensure!(output.status.success(), "{output:?}");
-    Ok(String::from_utf8(output.stderr)?.contains("no max-ttl"))
 }

@@ -388,8 +388,8 @@ async fn a_restore_withdraws_the_rollout_of_its_backup() -> Result<()> {
     let backup = files.path().join("backup");
     let restored = Node::new(&Binary::locate()?, files.path(), "restored", NodeOptions::default())?;
     shell.text(&["backup", text(&backup)?])?;
-    shell.text(&["restore", text(&backup)?, "--data-dir", &restored.data_dir().to_string_lossy()])?;
     drop(source);
+    shell.text(&["restore", text(&backup)?, "--data-dir", &restored.data_dir().to_string_lossy()])?;
     let cluster = Cluster::resume(vec![restored], files).await?;
     status_shows(
         &Shell::at(&cluster.endpoints())?,

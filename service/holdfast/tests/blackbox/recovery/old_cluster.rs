@@ -1,0 +1,148 @@
+//! A restore never leaves two clusters that grant the same locks, and a copy never disturbs its source.
+
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use holdfast_api::client::Client;
+use holdfast_tests::harness::{AccessMode, Cluster, NodeOptions, Polled, Scratch, Security, Shell, poll};
+
+use super::quiet::back_up;
+use super::{NAMESPACE, Successor, TIMEOUT, check_value, client, impatient, put, refusal, rejected, run};
+
+async fn wait_health(node: &Client, text: &str) -> Result<()> {
+    let shown = poll(text, TIMEOUT, async || {
+        let health = format!("{:?}", node.cluster_health().await);
+        if health.contains(text) { Polled::Ready(()) } else { Polled::NotYet(health) }
+    });
+    shown.await
+}
+
+#[tokio::test]
+async fn a_restore_on_one_member_is_refused_while_the_others_run_and_so_is_its_first_start() -> Result<()> {
+    let mut cluster = Cluster::start(3).await?;
+    let scratch = Scratch::new()?;
+    let file = back_up(&cluster, &scratch).await?;
+    put(&client(&cluster)?, "key", "after the backup").await?;
+    cluster.node_mut(2).kill()?;
+    let dir = cluster.nodes()[2].data_dir().display().to_string();
+    let shell = Shell::without_endpoint()?;
+    let restore = ["restore", &file, "--data-dir", &dir, "--force"];
+    ensure!(refusal(&shell, 4, &restore).await?.contains("2 of its 3 voters respond"));
+
+    cluster.node_mut(1).kill()?;
+    run(&shell, &restore).await?;
+    cluster.node_mut(1).start()?;
+    check_value(&client(&cluster)?, "key", "after the backup").await?;
+    let node = cluster.node_mut(2);
+    node.start()?;
+    ensure!(node.wait_exit(TIMEOUT).await?.code() == Some(4) && node.log_tail().contains("still runs"));
+    check_value(&client(&cluster)?, "key", "after the backup").await
+}
+
+#[tokio::test]
+async fn of_two_restores_of_one_backup_the_second_does_not_start() -> Result<()> {
+    let mut cluster = Cluster::start(2).await?;
+    let scratch = Scratch::new()?;
+    let file = back_up(&cluster, &scratch).await?;
+    cluster.kill_all()?;
+    for node in cluster.nodes() {
+        let dir = node.data_dir().display().to_string();
+        run(&Shell::without_endpoint()?, &["restore", &file, "--data-dir", &dir, "--force"]).await?;
+    }
+    cluster.node_mut(0).start()?;
+    put(&Client::new([cluster.nodes()[0].api_url()])?, "key", "first").await?;
+    let node = cluster.node_mut(1);
+    node.start()?;
+    ensure!(node.wait_exit(TIMEOUT).await?.code() == Some(4) && node.log_tail().contains("has a successor"));
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_copy_replaces_nothing_even_at_the_address_of_a_member() -> Result<()> {
+    let mut cluster = Cluster::start(3).await?;
+    let scratch = Scratch::new()?;
+    let file = back_up(&cluster, &scratch).await?;
+    cluster.node_mut(2).kill()?;
+    let dir = cluster.nodes()[2].data_dir().display().to_string();
+    let shell = Shell::without_endpoint()?;
+    let copy = ["restore", &file, "--data-dir", &dir, "--copy"];
+    ensure!(refusal(&shell, 4, &copy).await?.contains("use an empty directory"));
+    std::fs::remove_dir_all(&dir)?;
+    run(&shell, &copy).await?;
+    cluster.node_mut(2).start()?;
+
+    let drill = Client::new([cluster.nodes()[2].api_url()])?;
+    let _held = drill.lock(NAMESPACE, "job").acquire().await?;
+    ensure!(drill.succession().await?.value.predecessors.is_empty());
+    // It dials the copy at its start.
+    cluster.node_mut(0).restart()?;
+    for node in &cluster.nodes()[..2] {
+        put(&Client::new([node.api_url()])?, "key", "source").await?;
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn an_old_cluster_that_returns_is_retired_and_its_leases_lengthen_the_quiet_period() -> Result<()> {
+    let mut old = Cluster::start(1).await?;
+    let scratch = Scratch::new()?;
+    let file = back_up(&old, &scratch).await?;
+    let _held = client(&old)?.lock(NAMESPACE, "job").ttl(Duration::from_secs(3_000)).acquire().await?;
+    old.node_mut(0).kill()?;
+    let successor = Successor::new(NodeOptions::default())?;
+    run(&Shell::without_endpoint()?, &["restore", &file, "--data-dir", &successor.data_dir()]).await?;
+    let mut new = successor.start().await?;
+    new.node_mut(0).kill()?;
+    old.node_mut(0).start()?;
+    put(&client(&old)?, "key", "served").await?;
+
+    new.node_mut(0).start()?;
+    wait_health(&client(&old)?, "retired: true").await?;
+    let new = client(&new)?;
+    let lengthened = poll("a longer quiet period", TIMEOUT, async || {
+        match new.cluster_health().await.map(|health| health.value.operating) {
+            Ok(Some(state)) if state.quiet_remaining_ms > 2_900_000 => Polled::Ready(()),
+            other => Polled::NotYet(format!("{other:?}")),
+        }
+    });
+    lengthened.await
+}
+
+#[tokio::test]
+async fn an_overlap_after_the_quiet_period_is_reported() -> Result<()> {
+    let old = Cluster::start(1).await?;
+    let scratch = Scratch::new()?;
+    let file = back_up(&old, &scratch).await?;
+    let _held = client(&old)?.lock(NAMESPACE, "job").ttl(Duration::from_secs(600)).acquire().await?;
+    let successor = Successor::new(NodeOptions::default())?;
+    let restore =
+        ["restore", &file, "--data-dir", &successor.data_dir(), "--quiet-period=0s", "--ignore=primary"];
+    run(&Shell::without_endpoint()?, &restore).await?;
+    let new = successor.start().await?;
+    wait_health(&client(&new)?, "may have had two holders").await
+}
+
+#[tokio::test]
+async fn a_backup_alone_retires_no_cluster_and_grants_no_lock_beside_it() -> Result<()> {
+    let old = Cluster::start_secure(1, AccessMode::Enforced).await?;
+    let scratch = Scratch::new()?;
+    let file = scratch.path().join("backup").display().to_string();
+    run(&old.shell()?.with_env("HOLDFAST_TOKEN", old.security().admin_token()), &["backup", &file]).await?;
+    let mut successor = Successor::new(NodeOptions::default())?;
+    let restore =
+        ["restore", &file, "--data-dir", &successor.data_dir(), "--quiet-period=0s", "--ignore=primary"];
+    run(&Shell::without_endpoint()?, &restore).await?;
+
+    let security = Security::generate()?;
+    successor.node.secure(&security, AccessMode::Enforced);
+    successor.node.start()?;
+    let new = Client::builder([successor.node.tls_url()])
+        .tls(security.tls()?)
+        .token(security.admin_token())
+        .build()?;
+    put(&new, "key", "new").await?;
+    wait_health(&new, "grants no lock").await?;
+    rejected(impatient(&new).lock(NAMESPACE, "job").acquire().await, "quiet-period")?;
+    old.admin()?.lock(NAMESPACE, "job").acquire().await?;
+    Ok(())
+}
