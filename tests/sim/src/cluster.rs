@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::net::SocketAddr;
 use std::ops::RangeInclusive;
+use std::path::Path;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
@@ -137,7 +138,25 @@ impl Cluster {
         self.start_node(host);
     }
 
-    fn start_node(&self, host: HostId) {
+    /// Runs a command on the data directory of a host that runs no node.
+    pub async fn run_offline<T: Send + 'static>(
+        &self,
+        host: HostId,
+        command: impl FnOnce(&Path) -> T + Send + 'static,
+    ) -> T {
+        let (send, result) = tokio::sync::oneshot::channel();
+        let process = os::spawn(host, move |process| {
+            drop(send.send(command(&os::disk::data_dir(process))));
+            os::exit();
+        });
+        let result = result.await.expect("no fault ends the command");
+        while os::with(|kernel| kernel.host_of(process)).is_some() {
+            tokio::time::sleep(os::ms(1)).await;
+        }
+        result
+    }
+
+    pub fn start_node(&self, host: HostId) {
         let config = self.config(host);
         let workers = self.settings.workers;
         let mut node = self.node(host);

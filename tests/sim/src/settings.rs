@@ -77,6 +77,8 @@ pub enum Focus {
     Promotion,
     /// An administrator switches between two regions, by plan and by force.
     Regions,
+    /// An administrator restores and recovers, also by mistake, while the old cluster is down or cut off.
+    Restores,
 }
 
 impl Focus {
@@ -94,7 +96,7 @@ impl Focus {
                 &[Feature::Keys, Feature::Prefixes, Feature::Schemas, Feature::Watches]
             }
             Self::LateMessages => &[Feature::SingleAttempts],
-            Self::Promotion | Self::Regions => &[Feature::Keys, Feature::Standby],
+            Self::Promotion | Self::Regions | Self::Restores => &[Feature::Keys, Feature::Standby],
             Self::HungDisks => &[Feature::Locks, Feature::LateKeepalives],
             Self::SlowValidation => &[Feature::Locks, Feature::Schemas],
         }

@@ -28,7 +28,7 @@ const SAFETY_BUGS: &str = "result-depends-on-batch expiry-without-leader-check u
     release-by-lock-name replay-reevaluated guard-before-propose keepalive-from-memory leadership-unconfirmed watch-past-skipped
     watch-resume-inclusive row-lost row-unwritten zookeeper-reply-before-event key-list-shortened-early
     quiet-period-skipped renewal-during-retirement standby-time-from-response every-standby-succeeds predecessors-hidden
-    appends-confirmed-out-of-order";
+    appends-confirmed-out-of-order restore-ignores-old-cluster quiet-period-too-short isolation-unnoticed";
 const LIVENESS_BUGS: &str = "probe-displaces-appends removal-ignores-lag locks-share-write-lane change-stops-writes
     log-dropped-under-join heartbeat-waits-for-disk hung-leader-stays starved-leader-stays stalled-follower-ready
     revision-without-notice slow-disk-is-dead scans-pause transfer-never-ends";
@@ -203,6 +203,9 @@ pub fn find_bugs(names: &[String], focus: Option<Focus>, first: u64, seeds: u64)
                 Some(Focus::Promotion)
             }
             "every-standby-succeeds" | "predecessors-hidden" => Some(Focus::Regions),
+            "restore-ignores-old-cluster" | "quiet-period-too-short" | "isolation-unnoticed" => {
+                Some(Focus::Restores)
+            }
             "expiry-outcome-forgotten" => Some(Focus::HungDisks),
             "transfer-never-ends" => Some(Focus::FailedTransfer),
             "log-dropped-under-join" | "change-stops-writes" => Some(Focus::SlowJoin),

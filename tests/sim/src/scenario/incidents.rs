@@ -100,7 +100,7 @@ pub async fn on_all_nodes(cluster: &'static Cluster) {
         Some(Focus::DeafLeader) => return deaf_leader(cluster).await,
         Some(Focus::RestartedFollower) => return on_follower(cluster, Stop).await,
         Some(Focus::LateMessages) => return late_messages(cluster).await,
-        Some(Focus::Promotion | Focus::Regions) => return,
+        Some(Focus::Promotion | Focus::Regions | Focus::Restores) => return,
         None => (kind, expectation),
     };
     // The fault is most dangerous while an expiry is on its way through the log.

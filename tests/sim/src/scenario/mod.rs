@@ -67,7 +67,8 @@ async fn run_rounds(settings: Settings) {
         incidents::full_disk_of_new_leader(cluster).await;
         incidents::crash_during_recovery(cluster).await;
     }
-    let is_for_promotion = matches!(cluster.settings.focus, Some(Focus::Promotion | Focus::Regions));
+    let is_for_promotion =
+        matches!(cluster.settings.focus, Some(Focus::Promotion | Focus::Regions | Focus::Restores));
     while os::now() < RUN_TIME && !is_for_promotion {
         recover(cluster).await;
         LOAD.set(pick(&[Load::Quiet, Load::Normal, Load::Normal, Load::Busy]));
@@ -107,7 +108,7 @@ async fn run_rounds(settings: Settings) {
     let Some(observer) = standby else { return };
     match cluster.settings.focus.or_else(|| pick(&[None, Some(Focus::Promotion), Some(Focus::Regions)])) {
         Some(Focus::Promotion) => promotion::run(cluster).await,
-        Some(Focus::Regions) => {
+        Some(Focus::Regions | Focus::Restores) => {
             drop(observer);
             regions::run(cluster).await;
         }

@@ -2,6 +2,7 @@
 //! the steps, while nodes fail. The checks are those of `clients`.
 
 mod clients;
+mod restores;
 
 use anyhow::{Context, Result, bail, ensure};
 use futures_util::future::join_all;
@@ -22,7 +23,7 @@ use crate::cluster::Cluster;
 use crate::expectation::Expectation;
 use crate::model::model;
 use crate::os::{HostId, STANDBY, SUCCESSOR, ms, secs};
-use crate::settings::{pick, random_ms};
+use crate::settings::{Focus, pick, random_ms};
 use crate::workloads::{NAMESPACE, request};
 
 struct Regions {
@@ -51,6 +52,7 @@ pub(super) async fn run(cluster: &'static Cluster) {
         let standbys = regions.prepare_standbys(&active).await;
         regions.applications.wait_for_grant().await;
         match random_range(0..5) {
+            _ if cluster.settings.focus == Some(Focus::Restores) => regions.replace(&active, standbys).await,
             0 => regions.switch_calmly(standbys).await,
             1 | 2 => regions.switch_in_confusion(&active, standbys).await,
             _ => regions.switch_by_force(&active, standbys).await,
