@@ -50,6 +50,9 @@ pub struct HoldfastBackupSpec {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 16), inner(length(max = 2048), regex(pattern = "^age1[a-z0-9]+$")))]
     pub recipients: Vec<String>,
+    /// Allows a backup without `recipients` of a cluster that encrypts its data. Immutable.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub plaintext: bool,
     /// Retention policy for the cluster's backups at the same `s3.url`. If unset,
     /// none is deleted. Immutable.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -76,6 +79,7 @@ impl Default for HoldfastBackupSpec {
             claim_name: String::new(),
             s3: None,
             recipients: Vec::new(),
+            plaintext: false,
             retention: None,
             deadline_seconds: default_deadline(),
             stale_slot: None,
@@ -159,6 +163,8 @@ pub struct HoldfastBackupStatus {
     /// - `Completed` (Completed): The backup was written and verified.
     /// - `RetentionFailed` (Completed): The backup was written and verified, but old
     ///   ones were not deleted.
+    /// - `PlaintextRefused` (Failed): The cluster encrypts its data, and the backup
+    ///   has neither `spec.recipients` nor `spec.plaintext`.
     /// - `JobFailed` (Failed): The Job failed. The message gives the cause.
     /// - `JobGone` (Failed): The Job disappeared without a result, and the deadline
     ///   has passed.

@@ -51,6 +51,9 @@ pub struct HoldfastBackupScheduleSpec {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 16), inner(length(max = 2048), regex(pattern = "^age1[a-z0-9]+$")))]
     pub recipients: Vec<String>,
+    /// Allows backups without `recipients` of a cluster that encrypts its data.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub plaintext: bool,
     /// Retention policy. If unset, no backup is deleted from the bucket.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retention: Option<Retention>,
@@ -77,11 +80,15 @@ pub struct HoldfastBackupScheduleStatus {
     pub last_backup: Option<LastBackup>,
     /// Conditions of the schedule. `Ready` is False from a failure until the next
     /// success, and its message gives the cause. `Stalled` is added for `InvalidSpec`.
+    /// `Encrypted` is True if the backups have recipients. Otherwise its reason is
+    /// `Plaintext`, or `PlaintextInherited` for a schedule of an encrypted cluster
+    /// that an operator before 0.5.0 has run, and that so needs no `spec.plaintext`.
     ///
     /// Reasons, with the status of `Ready` that goes with each:
     /// - `Scheduled` (True): The last backup succeeded, or none has ended yet.
     /// - `Suspended` (True): `spec.suspend` is set.
-    /// - `InvalidSpec` (False): The cron expression, time zone, URL or a recipient is invalid.
+    /// - `InvalidSpec` (False): The cron expression, time zone, URL or a recipient is invalid,
+    ///   or the cluster encrypts its data, and neither `spec.recipients` nor `spec.plaintext` is set.
     /// - `StoreUnreachable` (False): The object store does not respond, or is failing.
     /// - `StoreRejected` (False): The credentials are missing or wrong, they lack a
     ///   permission, or the bucket does not exist.

@@ -70,6 +70,8 @@ pub(super) struct BackupJob {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct BackupPrerequisites {
     pub(super) cluster: ClusterAvailability,
+    /// Whether the backup would hold an encrypted cluster's data in plaintext, without being allowed to.
+    pub(super) exposes_data: bool,
     /// Whether the operator knows its own image.
     pub(super) has_image: bool,
     /// Whether the target PVC exists, or none is needed.
@@ -155,6 +157,11 @@ fn begin(prerequisites: &BackupPrerequisites) -> BackupAction {
         ClusterAvailability::Missing => {
             wait("ClusterNotFound", "the HoldfastCluster in spec.clusterRef does not exist in this namespace")
         }
+        ClusterAvailability::Hibernating | ClusterAvailability::Available if prerequisites.exposes_data => {
+            let message = "the cluster encrypts its data, but this backup would be plaintext; create one with \
+                           spec.recipients, or with spec.plaintext: true";
+            BackupAction::Fail(BackupReason::new("PlaintextRefused", message))
+        }
         ClusterAvailability::Hibernating => {
             wait("ClusterHibernating", "the cluster is hibernated; unset its spec.hibernate first")
         }
@@ -211,6 +218,7 @@ mod tests {
     fn prerequisites() -> BackupPrerequisites {
         BackupPrerequisites {
             cluster: ClusterAvailability::Available,
+            exposes_data: false,
             has_image: true,
             has_pvc: true,
             busy: None,

@@ -126,6 +126,8 @@ fn command(backup: &HoldfastBackup, uid: &str) -> Vec<String> {
         None => ["--folder", FOLDER].map(str::to_owned),
     });
     command.extend(backup.spec.recipients.iter().map(|key| format!("--recipient={key}")));
+    let is_plaintext = backup.spec.plaintext && backup.spec.recipients.is_empty();
+    command.extend(is_plaintext.then(|| "--plaintext".to_owned()));
     command.extend(backup.spec.retention.map(|retention| format!("--keep={}", retention.keep)));
     command.extend(backup.spec.stale_slot.map(|_| "--stale".to_owned()));
     command
@@ -301,6 +303,16 @@ mod tests {
             container["volumeMounts"][2],
             json!({"name": "holdfast-tmp", "mountPath": "/tmp", "readOnly": false})
         );
+    }
+
+    #[test]
+    fn plaintext_is_passed_on_unless_there_are_recipients() {
+        for (recipients, last) in [(json!([]), "--plaintext"), (json!(["age1a"]), "--recipient=age1a")] {
+            let spec =
+                json!({"clusterRef": "prod", "claimName": "a", "plaintext": true, "recipients": recipients});
+            let backup = HoldfastBackup::new("monday", serde_json::from_value(spec).unwrap());
+            assert_eq!(super::command(&backup, "id")[6..], [last]);
+        }
     }
 
     #[test]

@@ -138,9 +138,12 @@ impl BackupReconciler {
 
     /// Observes the prerequisites of a backup.
     async fn prerequisites(&self, backup: &HoldfastBackup) -> Result<BackupPrerequisites, CallError> {
-        let HoldfastBackupSpec { cluster_ref, claim_name, s3, .. } = &backup.spec;
+        let HoldfastBackupSpec { cluster_ref, claim_name, s3, recipients, plaintext, .. } = &backup.spec;
         let clusters: Api<HoldfastCluster> = self.api_for(backup);
-        let cluster = match clusters.get_opt(cluster_ref).await.map_err(failed("read the HoldfastCluster"))? {
+        let cluster = clusters.get_opt(cluster_ref).await.map_err(failed("read the HoldfastCluster"))?;
+        let is_encrypted = cluster.as_ref().is_some_and(|cluster| cluster.spec.encryption.is_some());
+        let exposes_data = is_encrypted && recipients.is_empty() && !plaintext;
+        let cluster = match cluster {
             Some(cluster) if cluster.metadata.deletion_timestamp.is_some() => ClusterAvailability::Missing,
             Some(cluster)
                 if last_valid::recorded(&cluster).map_or(cluster.spec.hibernate, |spec| spec.hibernate) =>
@@ -152,7 +155,7 @@ impl BackupReconciler {
         };
         let has_image = image_reference(&self.image).is_some();
         if s3.is_some() {
-            return Ok(BackupPrerequisites { cluster, has_image, has_pvc: true, busy: None });
+            return Ok(BackupPrerequisites { cluster, exposes_data, has_image, has_pvc: true, busy: None });
         }
         let pvcs: Api<PersistentVolumeClaim> = self.api_for(backup);
         let claim = pvcs.get_opt(claim_name).await.map_err(failed("read the backup PVC"))?;
@@ -165,6 +168,7 @@ impl BackupReconciler {
         let busy = others.items.iter().filter_map(|other| other.0.as_ref().ok()).find(is_written);
         Ok(BackupPrerequisites {
             cluster,
+            exposes_data,
             has_image,
             has_pvc: claim.is_some(),
             busy: busy.map(ResourceExt::name_any),
@@ -201,14 +205,6 @@ impl BackupReconciler {
             // The Job fails, and the backup with it.
             None => vec![service_url(name, &backup.namespace().unwrap_or_default(), false)],
         };
-        if backup.spec.recipients.is_empty()
-            && cluster.as_ref().is_some_and(|it| it.spec.encryption.is_some())
-        {
-            let note = format!(
-                "cluster {name} encrypts its data, but this backup is plaintext; set spec.recipients"
-            );
-            self.publish_event(backup, EventType::Warning, "NotEncrypted", &note).await;
-        }
         let mut job = job::job(backup, &self.image, &urls);
         customize_job(&mut job, &cluster.as_ref().map(Overrides::of).unwrap_or_default());
         let jobs: Api<Job> = self.api_for(backup);
@@ -339,6 +335,27 @@ mod tests {
         server.edit(|objects| objects.get_mut("jobs/backup-b1").unwrap()["status"] = failed);
         let expected = ["Failed", "Ready=False DeadlineExceeded; it was blocked by FailedCreate: forbidden"];
         assert_eq!(step(&server).await[..2], expected);
+    }
+
+    #[tokio::test]
+    async fn a_backup_of_an_encrypted_cluster_needs_recipients_or_the_intent() {
+        for (field, value, phase) in [
+            ("plaintext", json!(false), "Failed"),
+            ("plaintext", json!(true), "Running"),
+            ("recipients", json!(["age1a"]), "Running"),
+        ] {
+            let metadata = |name: &str| json!({"name": name, "namespace": "apps", "uid": name});
+            let mut spec = json!({"clusterRef": "prod", "s3": {"url": "s3://b/"}});
+            spec[field] = value;
+            let cluster = json!({"encryption": {"keyFile": "/keys"}, "storage": {"size": "1Gi"}});
+            let server = ApiServer::with([
+                (BACKUP, json!({"metadata": metadata("monday"), "spec": spec})),
+                ("holdfastclusters/prod", json!({"metadata": metadata("prod"), "spec": cluster})),
+            ]);
+            let status = step(&server).await;
+            assert_eq!(status[0], phase, "{spec}");
+            assert_eq!(status[1].contains("spec.plaintext"), phase == "Failed", "{status:?}");
+        }
     }
 
     #[test]

@@ -51,6 +51,9 @@ struct TakeArgs {
     /// age public key to encrypt the backup to; may be repeated
     #[arg(long, value_name = "KEY")]
     recipient: Vec<String>,
+    /// Write the backup unencrypted, although the cluster encrypts its data
+    #[arg(long)]
+    plaintext: bool,
     /// Number of the cluster's backups to keep in the bucket's folder
     #[arg(long, value_name = "N", requires = "url")]
     keep: Option<u32>,
@@ -154,6 +157,7 @@ fn back_up(args: &TakeArgs, destination: &Path) -> anyhow::Result<BackupOutput> 
     let mut command = Command::new("holdfast");
     command.args(["backup", "--force", "--output", "json"]).arg(destination).stdin(Stdio::null());
     command.args(args.recipient.iter().map(|key| format!("--recipient={key}")));
+    command.args(args.plaintext.then_some("--plaintext"));
     command.args(args.keep.map(|keep| format!("--keep={keep}")));
     command.args(args.stale.then_some("--stale"));
     let output = command.output().context("run holdfast backup")?;

@@ -8,16 +8,16 @@ use holdfast_api::client::Backup;
 use holdfast_api::draft::Draft;
 use holdfast_api::query::{Consistency, SnapshotQuery};
 use holdfast_api::terminal::{facts, printable};
+use holdfast_backup::{Encoder, Recipients};
 use holdfast_crds::backup::BackupPhase;
 use holdfast_crds::{HoldfastBackup, HoldfastBackupSpec};
 use kube::api::{ObjectMeta, PostParams};
 use kube::{Api, ResourceExt};
 use serde::Serialize;
-use serde_json::json;
 use sha2::{Digest, Sha256};
 
 use crate::exit::ExitReason;
-use crate::plugin::command_line::Destination;
+use crate::plugin::command_line::{BackupEncryptionArgs, Destination};
 use crate::plugin::error::PluginError;
 use crate::plugin::output::{self, OutputFormat};
 use crate::plugin::target::KubeTarget;
@@ -32,17 +32,30 @@ pub(super) async fn run(
     target: &KubeTarget,
     cluster: Option<&str>,
     destination: Destination,
+    encryption: BackupEncryptionArgs,
     format: OutputFormat,
 ) -> Result<(), PluginError> {
+    let recipients = Recipients::parse(&encryption.recipient)
+        .map_err(|error| PluginError::new(error.exit, error.reason))?;
     let cluster = target.cluster_name(cluster).await?;
+    let is_undecided = encryption.recipient.is_empty() && !encryption.plaintext;
+    if is_undecided && target.cluster(Some(&cluster)).await?.spec.encryption.is_some() {
+        return Err(PluginError::with_advice(
+            ExitReason::Refused,
+            &format!("back up cluster {cluster}"),
+            "it encrypts its data, but the backup would be plaintext",
+            "encrypt the backup with --recipient, or add --plaintext",
+        ));
+    }
     match destination {
         Destination::File { path, is_replaced, is_stale } => {
             let draft = Draft::begin(&path, is_replaced).map_err(|error| not_written(&path, &error))?;
-            let written = into_file(target, &cluster, draft, &path, is_stale).await?;
+            let written =
+                into_file(target, &cluster, draft, Encoder::new(recipients), &path, is_stale).await?;
             output::print_result(format, &written, DownloadedBackup::text)
         }
         Destination::Claim(claim) => {
-            let backup = into_volume(target, &cluster, claim).await?;
+            let backup = into_volume(target, &cluster, claim, encryption).await?;
             output::print_result(format, &backup, volume_text)
         }
     }
@@ -79,6 +92,7 @@ async fn into_file(
     target: &KubeTarget,
     cluster: &str,
     mut draft: Draft,
+    mut encoder: Encoder,
     path: &Path,
     is_stale: bool,
 ) -> Result<DownloadedBackup, PluginError> {
@@ -89,6 +103,10 @@ async fn into_file(
     let mut backup: Backup = answer.value;
     let mut bytes = 0_u64;
     let mut hash = Sha256::new();
+    let mut store = |encoded: &[u8]| {
+        hash.update(encoded);
+        draft.write(encoded).map(|()| encoded.len() as u64).map_err(|error| not_written(path, &error))
+    };
     loop {
         let chunk = backup.chunk().await.map_err(|error| {
             let why = format!("the download failed after {bytes} bytes: {error}");
@@ -101,10 +119,9 @@ async fn into_file(
         })?;
         // The stream ends without an error only if the backup is complete.
         let Some(chunk) = chunk else { break };
-        draft.write(&chunk).map_err(|error| not_written(path, &error))?;
-        hash.update(&chunk);
-        bytes += chunk.len() as u64;
+        bytes += store(&encoder.push(&chunk))?;
     }
+    bytes += store(&encoder.finish())?;
     draft.keep().map_err(|error| not_written(path, &error))?;
     Ok(DownloadedBackup {
         file: path.display().to_string(),
@@ -126,12 +143,16 @@ async fn into_volume(
     target: &KubeTarget,
     cluster: &str,
     claim: String,
+    encryption: BackupEncryptionArgs,
 ) -> Result<HoldfastBackup, PluginError> {
     let backups: Api<HoldfastBackup> = Api::namespaced(target.kube.clone(), &target.namespace);
     let what = format!("back up cluster {cluster} to PVC {claim}");
     let failed =
         |error: kube::Error| PluginError::of_kubernetes(&what, "create and get holdfastbackups", &error);
-    let made = backups.create(&PostParams::default(), &resource(cluster, &claim)).await.map_err(failed)?;
+    let made = backups
+        .create(&PostParams::default(), &resource(cluster, &claim, encryption))
+        .await
+        .map_err(failed)?;
     let name = made.name_any();
     output::note(&format!(
         "holdfastbackup.holdfast.dev/{name} created; the backup continues if you interrupt this command"
@@ -164,9 +185,14 @@ async fn into_volume(
 }
 
 /// Builds the `HoldfastBackup`, with the CRD's defaults for all other fields.
-fn resource(cluster: &str, claim: &str) -> HoldfastBackup {
-    let spec: HoldfastBackupSpec = serde_json::from_value(json!({"clusterRef": cluster, "claimName": claim}))
-        .expect("these are the fields that have no default");
+fn resource(cluster: &str, claim: &str, encryption: BackupEncryptionArgs) -> HoldfastBackup {
+    let spec = HoldfastBackupSpec {
+        cluster_ref: cluster.to_owned(),
+        claim_name: claim.to_owned(),
+        recipients: encryption.recipient,
+        plaintext: encryption.plaintext,
+        ..HoldfastBackupSpec::default()
+    };
     let generate_name = Some(format!("{cluster}-"));
     HoldfastBackup { metadata: ObjectMeta { generate_name, ..ObjectMeta::default() }, spec, status: None }
 }
@@ -218,7 +244,7 @@ mod tests {
     use super::{BackupProgress, DownloadedBackup, HoldfastBackup, progress, resource, volume_text};
 
     fn backup(status: Value) -> HoldfastBackup {
-        let mut backup = resource("prod", "backups");
+        let mut backup = resource("prod", "backups", Default::default());
         backup.metadata.name = Some("prod-x7k2p".to_owned());
         backup.status = serde_json::from_value(status).unwrap();
         backup
@@ -226,7 +252,7 @@ mod tests {
 
     #[test]
     fn a_backup_resource_has_a_generated_name_and_the_default_deadline() {
-        let made = serde_json::to_value(resource("prod", "backups")).unwrap();
+        let made = serde_json::to_value(resource("prod", "backups", Default::default())).unwrap();
         assert_eq!(made["metadata"], json!({"generateName": "prod-"}));
         assert_eq!(
             made["spec"],

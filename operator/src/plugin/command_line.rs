@@ -217,6 +217,19 @@ pub(super) struct PluginBackupArgs {
     /// Back up one member's local state; needs no leader, but may miss the latest writes
     #[arg(long, conflicts_with = "claim")]
     stale: bool,
+    #[command(flatten)]
+    pub(super) encryption: BackupEncryptionArgs,
+}
+
+/// The flags that decide whether a backup is encrypted.
+#[derive(Debug, Clone, Default, Args)]
+pub(super) struct BackupEncryptionArgs {
+    /// Encrypt the backup to this age public key; may be repeated
+    #[arg(long, value_name = "KEY")]
+    pub(super) recipient: Vec<String>,
+    /// Write the backup unencrypted, although the cluster encrypts its data
+    #[arg(long, conflicts_with = "recipient")]
+    pub(super) plaintext: bool,
 }
 
 /// The destination of a backup.
@@ -235,7 +248,7 @@ impl PluginBackupArgs {
     /// # Errors
     /// A message, if the combination of arguments is invalid.
     pub(super) fn read(self) -> Result<(Option<String>, Destination), &'static str> {
-        let Self { first, second, claim, force, stale } = self;
+        let Self { first, second, claim, force, stale, encryption: _ } = self;
         let file =
             |path: String| Destination::File { path: path.into(), is_replaced: force, is_stale: stale };
         match (claim, first, second) {
@@ -350,7 +363,7 @@ mod tests {
         assert_eq!(backup("backup prod --force x"), Ok((prod(), file(true, false))));
         assert!(backup("backup").is_err());
         assert!(backup("backup prod x --claim backups").is_err());
-        for line in ["backup a b c", "backup --force --claim backups"] {
+        for line in ["backup a b c", "backup --force --claim backups", "backup x --plaintext --recipient a"] {
             assert!(CommandLine::try_parse_from(line.split(' ')).is_err(), "{line}");
         }
     }

@@ -96,11 +96,12 @@ async fn run(CommandLine { globals, command }: CommandLine) -> Result<(), Plugin
         PluginCommand::Switchover(args) => Box::pin(switchover::run(&target.await?, args, format)).await,
         PluginCommand::RotateCa { cluster } => rotate::run(&target.await?, cluster.as_deref(), format).await,
         PluginCommand::Backup(args) => {
+            let encryption = args.encryption.clone();
             let (cluster, destination) = args.read().map_err(|why| {
                 let next = "see `kubectl holdfast backup --help` for examples";
                 PluginError::with_advice(ExitReason::Usage, "take a backup", why, next)
             })?;
-            backup::run(&target.await?, cluster.as_deref(), destination, format).await
+            Box::pin(backup::run(&target.await?, cluster.as_deref(), destination, encryption, format)).await
         }
     }
 }

@@ -5,26 +5,31 @@ mod cron;
 mod plan;
 #[cfg(test)]
 mod plan_test;
+mod protection;
 
 use std::future::ready;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt;
-use holdfast_crds::{HoldfastBackup, HoldfastBackupSchedule};
+use holdfast_crds::{HoldfastBackup, HoldfastBackupSchedule, HoldfastCluster};
 use jiff::Timestamp;
 use kube::api::{DeleteParams, ListParams};
 use kube::core::DeserializeGuard;
 use kube::runtime::controller::{self, Action, Controller};
+use kube::runtime::events::{EventType, Recorder};
 use kube::runtime::watcher;
-use kube::{Api, Client, ResourceExt};
+use kube::{Api, Client, Resource, ResourceExt};
 use tokio_util::sync::CancellationToken;
 
 use crate::backup::GuardedBackup;
 use crate::backup::schedule::plan::{LABEL_SCHEDULE, plan};
+use crate::backup::schedule::protection::{ENCRYPTED, INHERITED, Protection};
 use crate::backup::status::READY;
-use crate::condition::{ConditionStatus, ConditionValue, set_condition};
-use crate::controller::{ControllerContext, log_result, requeue_after_error, run_per_namespace, scoped_api};
+use crate::condition::{ConditionStatus, ConditionValue, reason_of, set_condition};
+use crate::controller::{
+    ControllerContext, log_result, publish_event, requeue_after_error, run_per_namespace, scoped_api,
+};
 use crate::kubernetes::{CallError, failed, is_not_found, now, post_params};
 use crate::metrics::OperatorMetrics;
 
@@ -36,12 +41,13 @@ type GuardedSchedule = DeserializeGuard<HoldfastBackupSchedule>;
 
 struct ScheduleContext {
     kube: Client,
+    recorder: Recorder,
     metrics: Arc<OperatorMetrics>,
 }
 
 /// Reconciles all schedules until `stop`.
 pub(crate) async fn run(context: ControllerContext, metrics: Arc<OperatorMetrics>, stop: CancellationToken) {
-    let shared = Arc::new(ScheduleContext { kube: context.kube, metrics });
+    let shared = Arc::new(ScheduleContext { recorder: context.recorder(), kube: context.kube, metrics });
     run_per_namespace(&context.namespaces, &stop, |scope| run_controller(Arc::clone(&shared), scope)).await;
 }
 
@@ -79,6 +85,27 @@ async fn reconcile(object: Arc<GuardedSchedule>, context: Arc<ScheduleContext>) 
     }
 }
 
+/// Finds the protection of a schedule's backups, and reports once that it has inherited plaintext.
+async fn protection(
+    context: &ScheduleContext,
+    schedule: &HoldfastBackupSchedule,
+) -> Result<Protection, CallError> {
+    let clusters: Api<DeserializeGuard<HoldfastCluster>> =
+        Api::namespaced(context.kube.clone(), &schedule.namespace().unwrap_or_default());
+    let cluster =
+        clusters.get_opt(&schedule.spec.cluster_ref).await.map_err(failed("read the HoldfastCluster"))?;
+    let cluster_encrypts =
+        cluster.and_then(|cluster| cluster.0.ok()).map(|cluster| cluster.spec.encryption.is_some());
+    let protection = Protection::of(schedule, cluster_encrypts);
+    let recorded = schedule.status.as_ref().and_then(|status| reason_of(&status.conditions, ENCRYPTED));
+    if protection == Protection::Inherited && recorded.is_none() {
+        let note = protection.condition().message;
+        publish_event(&context.recorder, &schedule.object_ref(&()), EventType::Warning, INHERITED, &note)
+            .await;
+    }
+    Ok(protection)
+}
+
 /// Observes the schedule's backups, and executes the plan.
 async fn step(context: &ScheduleContext, mut schedule: HoldfastBackupSchedule) -> Result<Action, CallError> {
     let name = schedule.name_any();
@@ -90,7 +117,8 @@ async fn step(context: &ScheduleContext, mut schedule: HoldfastBackupSchedule) -
     own.retain(|backup| {
         backup.owner_references().iter().any(|owner| Some(&owner.uid) == schedule.metadata.uid.as_ref())
     });
-    let mut plan = plan(&schedule, own, now);
+    let protection = Box::pin(protection(context, &schedule)).await?;
+    let mut plan = plan(&schedule, own, protection, now);
     if let Some(backup) = &plan.create
         && let Err(error) = backups.create(&post_params(), backup).await
     {

@@ -15,6 +15,7 @@ use kube::{Resource, ResourceExt};
 
 use crate::backup::decide::{RETENTION_FAILED, STORE_REASONS};
 use crate::backup::schedule::cron::Timetable;
+use crate::backup::schedule::protection::{ENCRYPTED, Protection};
 use crate::backup::status::READY;
 use crate::backup::store::folder;
 use crate::condition::{ConditionStatus, ConditionValue, set_condition, set_stalled};
@@ -41,11 +42,12 @@ pub(super) struct SchedulePlan {
 pub(super) fn plan(
     schedule: &HoldfastBackupSchedule,
     mut backups: Vec<HoldfastBackup>,
+    protection: Protection,
     now: Timestamp,
 ) -> SchedulePlan {
     let spec = &schedule.spec;
     let generation = schedule.metadata.generation;
-    let wanted = backup_spec(schedule);
+    let wanted = backup_spec(schedule, protection);
     backups.sort_by_key(|backup| std::cmp::Reverse((backup.creation_timestamp(), backup.name_any())));
     let mut status = schedule.status.clone().unwrap_or_default();
     let successes = status.last_backup.take().into_iter().chain(backups.iter().filter_map(success));
@@ -55,7 +57,7 @@ pub(super) fn plan(
     let mut plan =
         SchedulePlan { status, overdue_since: None, delete: history_excess(&backups, &wanted), create: None };
 
-    let timetable = validate(schedule, &wanted, now);
+    let timetable = validate(schedule, &wanted, protection, now);
     let ready = match &timetable {
         Err(why) => condition(ConditionStatus::False, "InvalidSpec", why),
         Ok(_) if spec.suspend => condition(ConditionStatus::True, "Suspended", "no new backup starts"),
@@ -81,24 +83,31 @@ pub(super) fn plan(
     };
     set_stalled(&mut plan.status.conditions, timetable.is_err().then(|| ready.clone()), generation, now);
     set_condition(&mut plan.status.conditions, READY, ready, generation, now);
+    set_condition(&mut plan.status.conditions, ENCRYPTED, protection.condition(), generation, now);
     plan
 }
 
 fn validate(
     schedule: &HoldfastBackupSchedule,
     wanted: &HoldfastBackupSpec,
+    protection: Protection,
     now: Timestamp,
 ) -> Result<Timetable, String> {
     let timetable = Timetable::parse(&schedule.spec.schedule, schedule.spec.time_zone.as_deref())?;
     timetable.after(now).ok_or("spec.schedule matches no date")?;
     Location::parse(&folder(&schedule.spec.s3.url)).map_err(|error| format!("spec.s3.url: {error}"))?;
     Recipients::parse(&wanted.recipients).map_err(|error| format!("spec.recipients: {error}"))?;
+    if protection == Protection::Missing {
+        let why =
+            "spec.recipients is empty, but the cluster encrypts its data; set it, or spec.plaintext: true";
+        return Err(why.to_owned());
+    }
     Ok(timetable)
 }
 
 /// Returns the spec of the schedule's backups. Each schedule has its own folder, so that its retention does not
 /// delete the backups of another.
-fn backup_spec(schedule: &HoldfastBackupSchedule) -> HoldfastBackupSpec {
+fn backup_spec(schedule: &HoldfastBackupSchedule, protection: Protection) -> HoldfastBackupSpec {
     let spec = schedule.spec.clone();
     let url = format!("{}{}/", folder(&spec.s3.url), schedule.name_any());
     HoldfastBackupSpec {
@@ -107,6 +116,7 @@ fn backup_spec(schedule: &HoldfastBackupSchedule) -> HoldfastBackupSpec {
         claim_name: String::new(),
         s3: Some(S3Location { url, ..spec.s3 }),
         recipients: spec.recipients,
+        plaintext: protection.allows_plaintext(),
         retention: spec.retention,
         deadline_seconds: spec.deadline_seconds,
     }

@@ -7,13 +7,16 @@ use kube::ResourceExt;
 use serde_json::{Value, from_value, json};
 
 use super::plan::plan;
+use super::protection::{ENCRYPTED, INHERITED, Protection};
 use crate::backup::decide::{BackupReason, BackupReport};
 use crate::backup::status;
+use crate::condition::reason_of;
 use crate::metrics::OperatorMetrics;
 
 struct Simulation {
     schedule: HoldfastBackupSchedule,
     backups: Vec<HoldfastBackup>,
+    cluster_encrypts: Option<bool>,
     now: Timestamp,
     metrics: OperatorMetrics,
 }
@@ -27,7 +30,13 @@ impl Simulation {
         let metadata =
             json!({"name": "s", "namespace": "apps", "uid": "u", "creationTimestamp": now.to_string()});
         let schedule = from_value(json!({"metadata": metadata, "spec": spec})).unwrap();
-        Self { schedule, backups: Vec::new(), now, metrics: OperatorMetrics::new() }
+        Self {
+            schedule,
+            backups: Vec::new(),
+            cluster_encrypts: Some(false),
+            now,
+            metrics: OperatorMetrics::new(),
+        }
     }
 
     /// Advances the clock, reconciles until nothing changes, and returns the names of the backups that started.
@@ -35,7 +44,8 @@ impl Simulation {
         self.now += SignedDuration::from_mins(minutes);
         let mut started = Vec::new();
         loop {
-            let plan = plan(&self.schedule, self.backups.clone(), self.now);
+            let protection = Protection::of(&self.schedule, self.cluster_encrypts);
+            let plan = plan(&self.schedule, self.backups.clone(), protection, self.now);
             self.metrics.schedules.record(&self.schedule, &plan.status, plan.overdue_since);
             self.schedule.status = Some(plan.status);
             if plan.create.is_none() && plan.delete.is_empty() {
@@ -70,6 +80,18 @@ impl Simulation {
         let conditions = &self.schedule.status.as_ref().unwrap().conditions;
         let ready = conditions.iter().find(|one| one.type_ == "Ready").unwrap();
         format!("{} {}: {}", ready.status, ready.reason, ready.message)
+    }
+
+    /// Creates a schedule with the status that an operator before 0.5.0 gave it.
+    fn upgraded(cluster_encrypts: Option<bool>) -> Self {
+        let mut run = Self::new(&json!({}));
+        run.run(1);
+        run.schedule.status.as_mut().unwrap().conditions.retain(|one| one.type_ != ENCRYPTED);
+        Self { cluster_encrypts, ..run }
+    }
+
+    fn is_marked(&self) -> bool {
+        reason_of(&self.schedule.status.as_ref().unwrap().conditions, ENCRYPTED) == Some(INHERITED)
     }
 
     /// Runs for `hours`, in which each backup succeeds at once.
@@ -202,4 +224,44 @@ fn an_invalid_spec_names_its_field() {
         assert_eq!(run.after(600), NONE);
         assert!(run.ready().starts_with(&format!("False InvalidSpec: {field}")), "{}", run.ready());
     }
+}
+
+#[test]
+fn a_new_schedule_of_an_encrypted_cluster_needs_the_intent() {
+    for before in [Some(true), Some(false), None] {
+        let mut run = Simulation { cluster_encrypts: before, ..Simulation::new(&json!({})) };
+        run.after(0);
+        run.cluster_encrypts = Some(true);
+        assert_eq!(run.run(2), NONE);
+        assert!(run.ready().starts_with("False InvalidSpec") && run.ready().contains("spec.plaintext"));
+        run.schedule.spec.plaintext = true;
+        assert_eq!(run.after(0).len(), 1);
+        assert!(run.backups[0].spec.plaintext && run.ready().starts_with("True") && !run.is_marked());
+    }
+}
+
+#[test]
+fn an_existing_schedule_goes_on_in_plaintext_until_it_has_chosen() {
+    for at_upgrade in [Some(true), None] {
+        let mut run = Simulation::upgraded(at_upgrade);
+        run.after(0);
+        run.cluster_encrypts = Some(true);
+        assert_eq!(run.run(2).len(), 2);
+        assert!(
+            run.is_marked() && run.ready().starts_with("True") && run.backups.last().unwrap().spec.plaintext
+        );
+        run.schedule.spec.plaintext = true;
+        run.after(0);
+        run.schedule.spec.plaintext = false;
+        assert_eq!(run.run(2), NONE, "the mark is given only once");
+    }
+}
+
+#[test]
+fn an_existing_schedule_is_not_marked_if_its_cluster_is_encrypted_later() {
+    let mut run = Simulation::upgraded(Some(false));
+    assert_eq!(run.run(1).len(), 1);
+    assert!(!run.is_marked() && !run.backups.last().unwrap().spec.plaintext);
+    run.cluster_encrypts = Some(true);
+    assert_eq!(run.run(2), NONE);
 }

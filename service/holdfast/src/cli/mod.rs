@@ -139,7 +139,8 @@ enum Command {
     ///
     /// The backup contains every write that was acknowledged before it started, and writes
     /// continue while it runs. FILE appears only once the backup is complete and verified. It
-    /// is encrypted only with --recipient. Only its owner can read a file.
+    /// is encrypted only with --recipient; a cluster that encrypts its data needs that or
+    /// --plaintext. Only its owner can read a file.
     ///
     /// An s3:// URL uses AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_REGION. For a store
     /// other than Amazon S3, set AWS_ENDPOINT_URL, and AWS_CA_BUNDLE if it has a private CA.

@@ -119,11 +119,23 @@ async fn wrong_secret(cluster: &KubeCluster) -> Result<()> {
 
 async fn restore(cluster: &KubeCluster) -> Result<()> {
     let kube = &cluster.kube;
-    cluster.backup_pod("plain").await?;
+    let pvc = json!({ "accessModes": ["ReadWriteOnce"], "resources": { "requests": { "storage": "1Gi" } } });
+    kube.make("PersistentVolumeClaim", "plain", &pvc).await?;
+    let mut spec = json!({ "clusterRef": "prod", "claimName": "plain" });
+    kube.make("HoldfastBackup", "refused", &spec).await?;
+    let has_reason =
+        |reason: &str| format!("jsonpath={{.status.conditions[?(@.type==\"Ready\")].reason}}={reason}");
+    kube.wait("holdfastbackups/refused", &has_reason("PlaintextRefused"), TIMEOUT).await?;
+    let schedule =
+        json!({ "clusterRef": "prod", "schedule": "0 3 29 2 *", "s3": { "url": "s3://backups/" } });
+    kube.make("HoldfastBackupSchedule", "rarely", &schedule).await?;
+    kube.wait("holdfastbackupschedules/rarely", &has_reason("InvalidSpec"), TIMEOUT).await?;
+    kube.patch("holdfastbackupschedules/rarely", &json!({ "spec": { "plaintext": true } })).await?;
+    kube.wait("holdfastbackupschedules/rarely", "condition=Ready", TIMEOUT).await?;
+    kube.kubectl(&["delete", "holdfastbackupschedules/rarely"]).await?;
+    spec["plaintext"] = json!(true);
+    kube.make("HoldfastBackup", "plain", &spec).await?;
     kube.wait("holdfastbackups/plain", "jsonpath={.status.phase}=Completed", TIMEOUT).await?;
-    let events =
-        kube.kubectl(&["get", "events", "--field-selector=reason=NotEncrypted", "-o", "name"]).await?;
-    ensure!(!events.trim().is_empty(), "no event warns of the plain backup");
     let backup: HoldfastBackup = kube.json(&["get", "holdfastbackups/plain", "-o", "json"]).await?;
     let file = backup.status.and_then(|status| status.file).context("the backup has no file")?;
     cluster.delete().await?;

@@ -46,6 +46,9 @@ pub(super) struct BackupArgs {
     /// Encrypt the backup to this age public key; may be repeated
     #[arg(long, value_name = "KEY")]
     recipient: Vec<String>,
+    /// Write the backup unencrypted, although the cluster encrypts its data
+    #[arg(long, conflicts_with = "recipient")]
+    plaintext: bool,
     /// After the backup is verified, delete all but the newest N of this cluster's backups in
     /// the same s3:// folder
     #[arg(long, value_name = "N")]
@@ -108,7 +111,7 @@ fn is_standard(file: &Path) -> bool {
 /// # Errors
 /// [`Fatal`] if either fails. The backup appears under its name only when it is complete.
 pub(super) async fn run(args: BackupArgs, target: &ClientTarget) -> Result<(), Fatal> {
-    let BackupArgs { file, force, stale, recipient, keep, command: _ } = args;
+    let BackupArgs { file, force, stale, recipient, plaintext, keep, command: _ } = args;
     let file = file.expect("it is required where no command is given");
     let encoder = Encoder::new(Recipients::parse(&recipient)?);
     let location = source::location(&file)?;
@@ -125,18 +128,13 @@ pub(super) async fn run(args: BackupArgs, target: &ClientTarget) -> Result<(), F
             (BackupSink::Bucket(Box::new(upload)), Some((store, location)))
         }
     };
-    let (summary, stored) = match Box::pin(download(target, stale, encoder, &mut sink)).await {
+    let (summary, stored) = match Box::pin(download(target, stale, plaintext, encoder, &mut sink)).await {
         Ok(downloaded) => downloaded,
         Err(error) => {
             sink.abort().await;
             return Err(error);
         }
     };
-    if summary.manifest.encrypted_at_rest && !is_encrypted {
-        output::warning(
-            "the cluster encrypts its data, but this backup is plaintext; encrypt it with --recipient",
-        );
-    }
     if summary.manifest.retired {
         output::warning(
             "this cluster is retired; if it has a successor, the backup lacks all writes to that",
@@ -166,6 +164,7 @@ pub(super) async fn run(args: BackupArgs, target: &ClientTarget) -> Result<(), F
 async fn download(
     target: &ClientTarget,
     stale: bool,
+    may_be_plaintext: bool,
     mut encoder: Encoder,
     sink: &mut BackupSink,
 ) -> Result<(BackupSummary, Checksum), Fatal> {
@@ -177,6 +176,7 @@ async fn download(
     let mut unpacker = Unpacker::default();
     let mut bytes = 0;
     let mut rows_left = None;
+    let mut exposes_data = false;
     let advice = "retry; the data received so far is not a usable backup";
     let broken = |why: &str| target.refused(ExitReason::Unavailable, OPERATION, why, advice);
     loop {
@@ -188,6 +188,7 @@ async fn download(
             match piece {
                 BackupItem::Manifest(manifest) => {
                     rows_left = Some(manifest.rows_about);
+                    exposes_data = manifest.encrypted_at_rest && !encoder.encrypts();
                     if let BackupSink::Bucket(upload) = sink {
                         upload.name(&name_of(manifest, encoder.encrypts()));
                     }
@@ -199,6 +200,12 @@ async fn download(
             Ok::<(), BackupError>(())
         });
         checked.map_err(|fault| broken(&fault.to_string()))?;
+        // The manifest comes first, so no row has been written.
+        if exposes_data && !may_be_plaintext {
+            let why = "it encrypts its data, but the backup would be plaintext";
+            let advice = "encrypt the backup with --recipient, or add --plaintext";
+            return Err(target.refused(ExitReason::Refused, OPERATION, why, advice));
+        }
         let encoded = encoder.push(&chunk);
         stored.update(&encoded);
         sink.write(&encoded).await?;

@@ -188,7 +188,7 @@ async fn a_restore_without_the_old_key_warns_and_its_repetition_with_the_key_rea
     let mut cluster = Cluster::start_with(1, &file.options()).await?;
     wait_complete(&cluster, 1).await?;
     let backup = file.path().with_file_name("backup").display().to_string();
-    Shell::at(&cluster.endpoints())?.text(&["backup", &backup])?;
+    Shell::at(&cluster.endpoints())?.text(&["backup", &backup, "--plaintext"])?;
     let _session = client(&cluster)?.session(std::time::Duration::from_secs(900)).start().await?;
     cluster.node_mut(0).kill()?;
 

@@ -109,8 +109,7 @@ async fn no_value_is_in_a_file_after_a_conversion_a_join_or_a_restore() -> Resul
     let scratch = Scratch::new()?;
     let backup = scratch.path().join("backup").display().to_string();
     let shell = Shell::at(&cluster.endpoints())?;
-    let taken = shell.run(&["backup", &backup])?;
-    ensure!(taken.status.success() && String::from_utf8(taken.stderr)?.contains("--recipient"));
+    shell.text(&["backup", &backup, "--plaintext"])?;
     // A stop flushes the state.
     cluster.node_mut(joined).stop().await?;
     after.check(&cluster.nodes()[joined], false)?;
@@ -194,5 +193,30 @@ async fn a_key_that_came_through_a_pipe_or_whose_file_is_gone_still_encrypts() -
         ensure!(cluster.node_mut(0).stop().await?.success());
         ensure!(files_with(cluster.nodes()[0].data_dir(), &secret)?.is_empty());
     }
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_backup_is_plaintext_only_on_request() -> Result<()> {
+    const RECIPIENT: &str = "age12psjn590ejr6uq882zqmvx7lnq79a3atadfm9kpfxk49gn5naussra8dvn";
+    let key = KeyFile::with(&[1])?;
+    let cluster = Cluster::start_with(1, &key.options()).await?;
+    wait_complete(&cluster, 1).await?;
+    let shell = Shell::at(&cluster.endpoints())?;
+    shell.text(&["config", "put", "password", "hunter2"])?;
+    let scratch = Scratch::new()?;
+    let file = scratch.path().join("backup").display().to_string();
+    for destination in [&*file, "-"] {
+        let message = shell.refusal(1, &["backup", destination, "--force", "--stale"])?;
+        ensure!(message.contains("--recipient") && message.contains("--plaintext"), "{message}");
+    }
+    ensure!(std::fs::read_dir(scratch.path())?.next().is_none(), "a refused backup has left a file");
+    shell.refusal(2, &["backup", &file, "--plaintext", "--recipient", RECIPIENT])?;
+
+    let has_value = || anyhow::Ok(String::from_utf8_lossy(&std::fs::read(&file)?).contains("hunter2"));
+    shell.text(&["backup", &file, "--recipient", RECIPIENT])?;
+    ensure!(!has_value()?);
+    shell.text(&["backup", &file, "--plaintext", "--force"])?;
+    ensure!(has_value()?);
     Ok(())
 }
