@@ -50,9 +50,9 @@ pub(crate) struct RaiseRevisionArgs {
     /// All later revisions and fencing tokens are above this one
     #[arg(value_name = "REV", value_parser = clap::value_parser!(u64).range(..=RAISED_REVISION_MAX))]
     revision: u64,
-    /// Do not ask on a terminal if the revision is ahead of the clock
-    #[arg(long, short)]
-    yes: bool,
+    /// Raise it even ahead of the clock. A restore of an earlier backup then needs --min-revision
+    #[arg(long, alias = "yes", short_alias = 'y')]
+    force: bool,
 }
 
 /// The arguments of `holdfast cluster max-ttl`.
@@ -224,18 +224,19 @@ async fn confirm_no_successor(cluster: &ClusterClient, cluster_id: &str) -> Resu
 
 pub(crate) async fn raise_revision(
     cluster: &ClusterClient,
-    &RaiseRevisionArgs { revision, yes }: &RaiseRevisionArgs,
+    &RaiseRevisionArgs { revision, force }: &RaiseRevisionArgs,
     format: Format,
 ) -> Result<(), Fatal> {
     let what = format!("raise the revision to {revision}");
     let (cluster_id, health) = identify(cluster, &what).await?;
     let is_ahead = Revision::by_clock(jiff::Timestamp::now().as_millisecond()).as_u64() < revision;
-    if is_ahead && health.status.cluster.revision < revision {
-        let risk = format!(
+    if is_ahead && health.status.cluster.revision < revision && !force {
+        let why = format!(
             "this revision is ahead of the clock, so a restore of an earlier backup can repeat fencing tokens unless it gets \
-             a higher --min-revision than {revision}; take a new backup afterwards"
+             a higher --min-revision than {revision}; nothing was changed"
         );
-        confirm::accept_risk(&risk, yes)?;
+        let advice = "check the number; if it is right, add --force, and take a new backup afterwards";
+        return Err(cluster.refused(ExitReason::Refused, &what, &why, advice));
     }
     let raised = cluster.client().raise_revision(&RaiseRevisionRequest::new(cluster_id, revision)).await;
     let revision = raised.map_err(|error| cluster.failed(&what, &error))?.revision.unwrap_or(revision);

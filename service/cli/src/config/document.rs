@@ -12,7 +12,7 @@ use similar::TextDiff;
 
 use crate::config::edit::{EditFile, open_editor, temp_file_error};
 use crate::config::history::diff_for_stdout;
-use crate::config::import::apply::ImportWriter;
+use crate::config::import::apply::{Batches, ImportWriter};
 use crate::config::import::plan::{ImportPlan, ImportStep};
 use crate::config::item::list_all;
 use crate::config::prefix::describe_prefix;
@@ -134,7 +134,8 @@ impl DocumentEdit<'_> {
             );
             return Err(with_line(Fatal::new(ExitReason::Conflict, cause)));
         }
-        let writer = ImportWriter { target, message: self.message, scope: prefix, revision, is_atomic: true };
+        let writer =
+            ImportWriter { target, message: self.message, scope: prefix, revision, batches: Batches::Never };
         let revisions = Box::pin(writer.apply(&plan, replan)).await.map_err(with_line)?;
         let count =
             if plan.steps.len() == 1 { "1 key".to_owned() } else { format!("{} keys", plan.steps.len()) };

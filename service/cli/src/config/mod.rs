@@ -252,9 +252,9 @@ enum Command {
     ///
     /// Nested maps become keys joined by /, a scalar is stored as it is written, and a list becomes
     /// one JSON value. The whole input is validated first, and only the keys that differ are
-    /// written: up to 10,000 changes and 3 MiB as one revision, and more in batches. If another
-    /// client modifies one of the keys meanwhile, the import stops without overwriting it; run it
-    /// again to apply the rest.
+    /// written: up to 10,000 changes and 3 MiB as one revision, and more only with --batches. If
+    /// another client modifies one of the keys meanwhile, the import stops without overwriting it;
+    /// run it again.
     ///
     /// The output of `holdfast config export` also restores media types and managers, in the
     /// namespace given by -n. You may add lines such as `{"key":"app/zone","value":"eu"}` to it. If

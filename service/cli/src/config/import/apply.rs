@@ -1,7 +1,7 @@
 //! Writes the steps of an import in as few revisions as the cluster allows.
 //!
 //! A small import is one transaction, which conflicts only with writes to its own keys. A larger one uses batches, and
-//! falls back to transactions if other clients keep writing under its prefix.
+//! falls back to transactions if other clients keep writing under its prefix. More than one revision needs `--batches`.
 
 use holdfast_api::client::{Client, ClientError, TxnOptions, WriteCondition, WriteOptions};
 use holdfast_api::config::{
@@ -14,7 +14,6 @@ use holdfast_types::limits;
 use http::HeaderValue;
 
 use crate::config::import::plan::{ImportPlan, ImportStep};
-use crate::output;
 use crate::progress::ProgressLine;
 use crate::target::ClientTarget;
 
@@ -22,6 +21,44 @@ use crate::target::ClientTarget;
 const TXN_BYTES_MAX: usize = limits::ENTRY_BYTES_MAX / 6;
 /// The times that one batch is repeated because other keys under the prefix have changed.
 const BATCH_RETRIES_MAX: u32 = 5;
+
+/// Whether a write may take several revisions.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::config) enum Batches {
+    Allowed,
+    /// The command has `--batches`, which was not given.
+    NotRequested,
+    Never,
+}
+
+impl Batches {
+    /// Fails if the steps are too many or too large for what is allowed.
+    pub(in crate::config) fn check_size(self, steps: &[ImportStep]) -> Result<(), Fatal> {
+        if batch_size(steps).max(1) >= steps.len() {
+            return Ok(());
+        }
+        let reason = format!(
+            "they exceed its {} changes or {} MiB",
+            limits::BATCH_KEYS_MAX,
+            limits::BATCH_BYTES_MAX >> 20
+        );
+        self.allow(ExitReason::Refused, &reason)
+    }
+
+    fn allow(self, exit: ExitReason, reason: &str) -> Result<(), Fatal> {
+        let advice = match self {
+            Self::Allowed => return Ok(()),
+            Self::NotRequested => {
+                "\n  next:  --batches writes several revisions, so that readers can see a part of the import"
+            }
+            Self::Never => "",
+        };
+        Err(Fatal::new(
+            exit,
+            format!("cannot write the keys as one revision, because {reason}; nothing was written{advice}"),
+        ))
+    }
+}
 
 /// The progress of an import.
 pub(in crate::config) struct ImportWriter<'a> {
@@ -31,8 +68,7 @@ pub(in crate::config) struct ImportWriter<'a> {
     pub(in crate::config) scope: &'a str,
     /// The revision at which the remaining steps are known to be right.
     pub(in crate::config) revision: u64,
-    /// Whether to fail rather than use several revisions.
-    pub(in crate::config) is_atomic: bool,
+    pub(in crate::config) batches: Batches,
 }
 
 impl ImportWriter<'_> {
@@ -44,6 +80,7 @@ impl ImportWriter<'_> {
         plan: &ImportPlan,
         replan: impl AsyncFn() -> Result<(u64, ImportPlan), Fatal>,
     ) -> Result<Vec<u64>, Fatal> {
+        self.batches.check_size(&plan.steps)?;
         let total = plan.steps.len();
         let mut rest = plan.steps.as_slice();
         let is_small = total + plan.unchanged.len() <= limits::TXN_OPS_MAX && txn_size(rest) == total;
@@ -51,31 +88,20 @@ impl ImportWriter<'_> {
         let mut revisions = Vec::new();
         let mut retries = 0;
         let mut progress = ProgressLine::on_terminal();
-        let is_atomic = self.is_atomic;
+        let batches = self.batches;
         let stopped = |mut fatal: Fatal, done: usize| {
-            if !is_atomic {
+            if batches == Batches::Allowed {
                 fatal.reason.push_str(&format!(
                     "\n  {done} of {total} changes were applied; run the import again to apply the rest"
                 ));
             }
             fatal
         };
-        let mut reason = format!(
-            "it exceeds the {} changes or {} MiB of one revision",
-            limits::BATCH_KEYS_MAX,
-            limits::BATCH_BYTES_MAX >> 20
-        );
         while !rest.is_empty() {
             let client = self.target.client().with_message(self.message);
             let done = total - rest.len();
             let size = if uses_batches { batch_size(rest) } else { txn_size(rest) };
             let steps = &rest[..size.max(1)];
-            if self.is_atomic && steps.len() < total {
-                return Err(Fatal::new(
-                    ExitReason::Refused,
-                    format!("cannot write the keys as one revision, because {reason}; nothing was written"),
-                ));
-            }
             let outcome = if uses_batches {
                 self.batch(&client, steps).await
             } else if size == 0 {
@@ -86,11 +112,6 @@ impl ImportWriter<'_> {
             let mut error = match outcome {
                 Ok(revision) => {
                     rest = &rest[steps.len()..];
-                    if revisions.is_empty() && !rest.is_empty() {
-                        output::warning(&format!(
-                            "the import goes in batches, each with its own revision, because {reason}"
-                        ));
-                    }
                     revisions.push(revision);
                     self.revision = revision;
                     retries = 0;
@@ -110,7 +131,12 @@ impl ImportWriter<'_> {
                     self.revision = revision;
                     retries += 1;
                     if retries > BATCH_RETRIES_MAX {
-                        "other clients keep changing keys under its prefix".clone_into(&mut reason);
+                        if txn_size(rest).max(1) < rest.len() {
+                            batches.allow(
+                                ExitReason::Conflict,
+                                "other clients keep changing keys under their prefix",
+                            )?;
+                        }
                         uses_batches = false;
                     }
                     continue;
@@ -119,7 +145,7 @@ impl ImportWriter<'_> {
             }
             let what = format!(
                 "{} keys into namespace {}",
-                if is_atomic { "write" } else { "import" },
+                if batches == Batches::Never { "write" } else { "import" },
                 self.target.namespace
             );
             return Err(stopped(self.target.failed(&what, &error), done));
@@ -207,7 +233,7 @@ fn txn_put(item: &ConfigItem) -> TxnPut {
 }
 
 /// Returns how many of the steps fit one batch.
-pub(in crate::config) fn batch_size(steps: &[ImportStep]) -> usize {
+fn batch_size(steps: &[ImportStep]) -> usize {
     fitting(steps, limits::BATCH_KEYS_MAX, limits::BATCH_BYTES_MAX)
 }
 

@@ -19,7 +19,7 @@ use holdfast_runtime::exit::{ExitReason, Fatal};
 use serde::Serialize;
 use similar::TextDiff;
 
-use crate::config::import::apply::ImportWriter;
+use crate::config::import::apply::{Batches, ImportWriter};
 use crate::config::import::plan::{EphemeralPolicy, ImportPlan, ImportStep};
 use crate::config::item::{cannot_read, list_all};
 use crate::config::secret::{MASK, ShowSecrets};
@@ -50,8 +50,11 @@ pub(super) struct ImportArgs {
     /// Delete the keys under --prefix, or under the exported prefix, that are not in the input
     #[arg(long)]
     prune: bool,
-    /// Fail if the changes cannot be written as one revision, instead of using several
+    /// Use several revisions if one cannot hold the changes. Readers can then see a part of them
     #[arg(long)]
+    batches: bool,
+    /// Fail instead, which is the default
+    #[arg(long, hide = true, conflicts_with = "batches")]
     atomic: bool,
     #[command(flatten)]
     any: AnyKeyArg,
@@ -106,8 +109,7 @@ struct Transfer<'a> {
     prefixes: Vec<&'a str>,
     prune: bool,
     ephemeral: EphemeralPolicy,
-    /// Whether it fails unless it is one revision.
-    is_atomic: bool,
+    batches: Batches,
     /// For a promotion: the prefix that the keys come from.
     origin: Option<&'a str>,
 }
@@ -144,7 +146,7 @@ pub(super) async fn import(args: ImportArgs, target: &ClientTarget) -> Result<()
             prefixes,
             prune: args.prune,
             ephemeral: args.ephemeral,
-            is_atomic: args.atomic,
+            batches: if args.batches { Batches::Allowed } else { Batches::NotRequested },
             origin: None,
         },
         &args.write,
@@ -176,7 +178,7 @@ pub(super) async fn promote(
             prefixes: vec![&to],
             prune,
             ephemeral: EphemeralPolicy::Skip,
-            is_atomic: true,
+            batches: Batches::Never,
             origin: Some(&from),
         },
         &write,
@@ -186,7 +188,7 @@ pub(super) async fn promote(
 }
 
 async fn transfer(
-    Transfer { input, prefixes, prune, ephemeral, is_atomic, origin }: Transfer<'_>,
+    Transfer { input, prefixes, prune, ephemeral, batches, origin }: Transfer<'_>,
     args: &WriteArgs,
     target: &ClientTarget,
 ) -> Result<(), Fatal> {
@@ -252,11 +254,10 @@ async fn transfer(
     for key in &plan.spared {
         output::notice(&format!("not deleted: {} belongs to an active session", printable(key)));
     }
+    // Before the preview and the marks.
+    batches.check_size(&plan.steps)?;
     let mut report = report(&plan, args.dry_run);
     if args.dry_run {
-        if apply::batch_size(&plan.steps) < plan.steps.len() {
-            output::warning("the import would go in batches, because it is too large for one revision");
-        }
         let is_masked = |key: &str| !args.secrets.show_secrets && is_secret(key);
         return output::result(target.output, &report, |report| {
             output::line(&(describe(&plan, is_masked) + &summary(report)))
@@ -272,7 +273,7 @@ async fn transfer(
         message: args.message.message.as_deref().unwrap_or_default(),
         scope,
         revision,
-        is_atomic,
+        batches,
     };
     report.revisions = Box::pin(writer.apply(&plan, compare)).await?;
     output::result(target.output, &report, |report| {

@@ -145,12 +145,15 @@ pub(super) enum Command {
     Rm {
         #[command(flatten)]
         of: PrefixArg,
-        /// Releases, or '*' for all, also those in use
+        /// Releases, or '*' for all, also the current one
         #[arg(value_name = "NAME", required_unless_present = "unused")]
         names: Vec<String>,
         /// Delete all releases except the current one and that of a rollout
         #[arg(long, conflicts_with = "names")]
         unused: bool,
+        /// Delete '*' although consumers run, which then cannot start again
+        #[arg(long, conflicts_with = "unused")]
+        force: bool,
         #[command(flatten)]
         confirm: ConfirmArgs,
     },
@@ -185,6 +188,27 @@ async fn unused_names(target: &ClientTarget, prefix: &str) -> Result<Vec<String>
     Ok(names.filter(|name| !in_use.iter().flatten().any(|used| used == name)).collect())
 }
 
+/// Fails if a consumer may need a release of the prefix.
+async fn check_no_consumer(target: &ClientTarget, prefix: &str) -> Result<(), Fatal> {
+    let status = status::read(target, prefix).await?;
+    let Some(release) = status.current.or(status.rollout.map(|rollout| rollout.release)) else {
+        return Ok(());
+    };
+    let (exit, consumers) = match status.consumers.iter().find(|it| !it.follows_keys) {
+        Some(consumer) => (ExitReason::Conflict, format!("such as {}", printable(&consumer.name))),
+        None if status.complete => return Ok(()),
+        None => (ExitReason::Unavailable, "which may not all have reported to the leader yet".to_owned()),
+    };
+    Err(target.refused(
+        exit,
+        &format!("delete all releases of {}", describe_prefix(target, prefix)),
+        &format!(
+            "without release {release}, its consumers, {consumers}, cannot start again; nothing was changed"
+        ),
+        "--unused keeps the releases in use, and --force deletes them too",
+    ))
+}
+
 async fn remove(
     target: &ClientTarget,
     prefix: &str,
@@ -193,15 +217,6 @@ async fn remove(
 ) -> Result<(), Fatal> {
     let client = target.client();
     let failed = |error| failed(target, "delete a release", prefix, &error);
-    if names.iter().any(|name| name == "*") {
-        let status = client.release_status(&target.namespace, prefix).await.map_err(failed)?.value;
-        let count = status.consumers.iter().filter(|it| !it.follows_keys).count();
-        if let Some(current) = status.current.filter(|_| count > 0) {
-            output::warning(&format!(
-                "'*' also deletes the current release {current}, so its {count} consumers cannot start again; --unused keeps it"
-            ));
-        }
-    }
     if confirm.dry_run || confirm.asks() {
         let status = client.release_status(&target.namespace, prefix).await.map_err(failed)?.value;
         let in_use = [status.current, status.rollout.map(|rollout| rollout.release)];
@@ -410,8 +425,11 @@ pub(super) async fn run(command: Command, target: &ClientTarget) -> Result<ExitC
             };
             return compare::print(&from.into(), &to, format, secrets, target).await;
         }
-        Command::Rm { of: PrefixArg { prefix }, names, unused, confirm } => {
+        Command::Rm { of: PrefixArg { prefix }, names, unused, force, confirm } => {
             let names = if unused { unused_names(target, &prefix).await? } else { names };
+            if !force && names.iter().any(|name| name == "*") {
+                check_no_consumer(target, &prefix).await?;
+            }
             remove(target, &prefix, &names, confirm).await?;
             return Ok(ExitCode::SUCCESS);
         }

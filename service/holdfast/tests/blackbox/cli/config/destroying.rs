@@ -20,14 +20,16 @@ async fn nothing_is_destroyed_by_a_dry_run_a_declined_question_or_a_size_without
     }
     let state = || {
         let versions = shell.text(&["config", "history", "app/key"])?.lines().count();
-        let releases =
-            shell.json(&["config", "release", "rm", "app/", "*", "--dry-run"])?.as_array().map(Vec::len);
+        let releases = shell
+            .json(&["config", "release", "rm", "app/", "*", "--force", "--dry-run"])?
+            .as_array()
+            .map(Vec::len);
         anyhow::Ok((versions, releases, shell.json(&["config", "retention"])?))
     };
     for (command, loss) in [
         (&["config", "retention", "--bytes", "10B"][..], "delete 1 earlier version (10 B)"),
         (&["config", "erase", "app/key"], "erase 2 past values"),
-        (&["config", "release", "rm", "app/", "*"], "delete these releases of \"app/\": first"),
+        (&["config", "release", "rm", "app/", "*", "--force"], "delete these releases of \"app/\": first"),
     ] {
         let before = state()?;
         let preview = shell.text(&[command, &["--dry-run"]].concat())?;

@@ -5,6 +5,7 @@ mod editing;
 mod history;
 mod items;
 mod prefixes;
+mod refusals;
 mod transfer;
 mod watching;
 

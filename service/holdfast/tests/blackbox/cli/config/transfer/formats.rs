@@ -98,7 +98,7 @@ async fn a_file_is_imported_exported_and_passed_to_a_program() -> Result<()> {
 }
 
 #[tokio::test]
-async fn two_thousand_keys_with_two_mebibytes_are_one_revision_and_more_go_in_batches() -> Result<()> {
+async fn two_thousand_keys_with_two_mebibytes_are_one_revision_and_more_need_batches() -> Result<()> {
     let (_cluster, shell) = node().await?;
     let (report, notices) =
         import(&shell, &["--prefix", "a", "--format=env"], &variables(2_000, &"x".repeat(1_049)))?;
@@ -107,9 +107,16 @@ async fn two_thousand_keys_with_two_mebibytes_are_one_revision_and_more_go_in_ba
     let items = list["items"].as_array().into_iter().flatten();
     ensure!(items.filter(|item| item["mod_revision"] == report["revisions"][0]).count() == 2_000);
 
-    let (report, notices) =
-        import(&shell, &["--prefix", "b", "--format=env"], &variables(4, &"x".repeat(800 << 10)))?;
-    ensure!(revisions(&report) == 2 && notices.contains("goes in batches"), "{notices}");
+    let large = variables(4, &"x".repeat(800 << 10));
+    let args = ["config", "import", "--prefix", "b", "--format=env"];
+    for more in [&[][..], &["--dry-run"], &["--atomic"]] {
+        let output = with_input(&shell, &[&args[..], more].concat(), &large)?;
+        let message = String::from_utf8(output.stderr)?;
+        ensure!(output.status.code() == Some(FAILED) && message.contains("--batches"), "{message}");
+    }
+    ensure!(keys(&shell.json(&["config", "list", "b/"])?).is_empty());
+    let (report, notices) = import(&shell, &[&args[2..], &["--batches"]].concat(), &large)?;
+    ensure!(revisions(&report) == 2, "{notices}");
     ensure!(keys(&shell.json(&["config", "list", "b/"])?).len() == 4);
     Ok(())
 }

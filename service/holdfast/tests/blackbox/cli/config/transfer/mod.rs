@@ -5,7 +5,7 @@ mod layers;
 mod meaning;
 mod releases;
 mod rollouts;
-mod sync;
+pub(super) mod sync;
 
 use std::path::PathBuf;
 

@@ -21,10 +21,15 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 const UNAVAILABLE: i32 = 5;
 
 /// A process that is killed when the test ends.
-pub(super) struct Running(pub(super) Child);
+pub(in crate::cli::config) struct Running(pub(super) Child);
 
 impl Running {
-    pub(super) fn sync(shell: &Shell, folder: &Path, log: &Path, more: &[&str]) -> Result<Self> {
+    pub(in crate::cli::config) fn sync(
+        shell: &Shell,
+        folder: &Path,
+        log: &Path,
+        more: &[&str],
+    ) -> Result<Self> {
         let args = [&["config", "sync", "app", text(folder)?], more].concat();
         Ok(Self(shell.command(&args).stdout(Stdio::null()).stderr(File::create(log)?).spawn()?))
     }
