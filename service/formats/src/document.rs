@@ -89,7 +89,7 @@ impl DocumentFormat {
             }
             Self::Toml => write::toml(items).ok()?,
             Self::Properties => write::properties(items).ok()?,
-            Self::Env => write::env(items, &[], &mut Vec::new()).ok()?,
+            Self::Env => write::env_document(items).ok()?,
             Self::Ini => write::ini(items).ok()?,
         })
     }

@@ -135,9 +135,20 @@ impl EnvReader {
 /// Returns a line from which each of the readers, and an import, gets exactly this variable.
 pub(crate) fn assignment(name: &str, value: &str, readers: &[EnvReader]) -> Result<String, String> {
     let is_read = |is_single_quoted| readers.iter().all(|it| it.reads_value(value, is_single_quoted));
-    if !readers.iter().all(|reader| reader.reads_name(name)) {
-        let others = if is_name(name) { " for each reader; --env-reader selects the readers" } else { "" };
-        Err(format!("{name:?} is not a variable name{others}"))
+    let advice = || {
+        let able = EnvReader::value_variants().iter();
+        let able = able.filter(|it| {
+            it.reads_name(name) && (it.reads_value(value, true) || it.reads_value(value, false))
+        });
+        match names(able).as_str() {
+            "" => String::new(),
+            able => format!("; it can be written for one of these with --env-reader: {able}"),
+        }
+    };
+    if !is_name(name) {
+        Err(format!("{name:?} is not a variable name"))
+    } else if !readers.iter().all(|reader| reader.reads_name(name)) {
+        Err(format!("{name:?} is not a variable name for each reader{}", advice()))
     } else if value.chars().all(|c| c.is_alphanumeric() || "_.-/:@,+%".contains(c)) {
         Ok(format!("{name}={value}\n"))
     } else if is_read(true) {
@@ -145,13 +156,10 @@ pub(crate) fn assignment(name: &str, value: &str, readers: &[EnvReader]) -> Resu
     } else if is_read(false) {
         Ok(double_quoted(name, value))
     } else {
-        let able = EnvReader::value_variants().iter();
-        let able = able.filter(|it| it.reads_value(value, true) || it.reads_value(value, false));
-        let advice = match names(able).as_str() {
-            "" => String::new(),
-            able => format!("; it can be written for one of these with --env-reader: {able}"),
-        };
-        Err(format!("the value of {name:?} cannot be quoted so that each reader gets it unchanged{advice}"))
+        Err(format!(
+            "the value of {name:?} cannot be quoted so that each reader gets it unchanged{}",
+            advice()
+        ))
     }
 }
 
@@ -161,30 +169,11 @@ fn double_quoted(name: &str, value: &str) -> String {
     format!("{name}=\"{}\"\n", escaped.replace('\r', "\\r").replace("\n\u{feff}", "\\n\u{feff}"))
 }
 
-/// Like [`assignment`] for as many readers as possible, with a warning that names the others. Fails only for a name that is none, and
-/// for a value that could define another variable.
-pub(crate) fn best_assignment(name: &str, value: &str) -> Result<(String, Option<String>), String> {
-    let all = EnvReader::value_variants();
-    let error = match assignment(name, value, all) {
-        Ok(line) => return Ok((line, None)),
-        Err(error) => error,
-    };
-    let is_single_quoted = EnvReader::Sh.reads_value(value, true);
-    // Node ends a value at an escaped quote, and takes what follows for assignments. After a final backslash, others read on into
-    // the next value.
-    let ends_early =
-        !is_single_quoted && value.split_once('"').is_some_and(|(_, rest)| rest.contains(['=', '\n']));
-    if !is_name(name) || ends_early || value.ends_with('\\') {
-        return Err(error);
-    }
-    let misreading = all.iter().filter(|it| !it.reads_name(name) || !it.reads_value(value, is_single_quoted));
-    let warning = format!("these readers would misread {name:?}: {}", names(misreading));
-    let line = if is_single_quoted {
-        assignment(name, value, &[EnvReader::Node])?
-    } else {
-        double_quoted(name, value)
-    };
-    Ok((line, Some(warning)))
+/// Returns a line that only an import must read. Fails only for a name that is none.
+pub(crate) fn own_assignment(name: &str, value: &str) -> Result<String, String> {
+    // Node takes every name, and every value that single quotes can hold.
+    let line = assignment(name, value, &[EnvReader::Node]);
+    line.or_else(|error| if is_name(name) { Ok(double_quoted(name, value)) } else { Err(error) })
 }
 
 fn names<'a>(readers: impl Iterator<Item = &'a EnvReader>) -> String {

@@ -375,14 +375,7 @@ fn an_import_of_an_export_gives_equal_keys_unless_the_export_is_refused() {
         let texts = [
             ("a.json", write::json(&items)),
             ("a.yaml", write::yaml(&items)),
-            (
-                "a.env",
-                write::env(
-                    &items,
-                    &[EnvReader::value_variants()[usize::try_from(seed % 4).unwrap()]],
-                    &mut Vec::new(),
-                ),
-            ),
+            ("a.env", write::env(&items, &[EnvReader::value_variants()[usize::try_from(seed % 4).unwrap()]])),
             ("map.yaml", write::config_map(&items, "a")),
         ];
         for (count, (name, text)) in held.iter_mut().zip(texts) {
@@ -421,17 +414,14 @@ fn an_export_keeps_types_and_quotes_what_older_yaml_would_misread() {
         write::json(&items[..2]).unwrap(),
         "{\n  \"a\": {\n    \"n\": 1.10,\n    \"s\": \"1.10\"\n  }\n}\n"
     );
-    assert_eq!(
-        write::env(&items, &[EnvReader::Node], &mut Vec::new()).unwrap_err(),
-        "\"a/n\" is not a variable name"
-    );
+    assert_eq!(write::env(&items, &[EnvReader::Node]).unwrap_err(), "\"a/n\" is not a variable name");
 }
 
 #[test]
 fn an_env_export_is_quoted_for_all_its_readers_or_refused() {
     use EnvReader::{Compose, Node, PythonDotenv, Sh};
     let export = |name: &str, value: &str, readers: &[EnvReader]| {
-        write::env(&[value::new_item(name.to_owned(), value.into(), None)], readers, &mut Vec::new())
+        write::env(&[value::new_item(name.to_owned(), value.into(), None)], readers)
     };
     let all = EnvReader::value_variants();
     for (value, quoted) in [
@@ -465,23 +455,24 @@ fn an_env_export_is_quoted_for_all_its_readers_or_refused() {
 }
 
 #[test]
-fn by_default_an_env_export_refuses_only_what_could_define_another_variable() {
-    for (name, value, expected, readers) in [
-        ("log-level", "info", "log-level=info\n", "sh"),
-        ("db.host", "a b", "db.host='a b'\n", "sh"),
-        ("A", r#"{"msg":"don't"}"#, "A=\"{\\\"msg\\\":\\\"don't\\\"}\"\n", "node"),
-        ("A", "${HOME}", "A='${HOME}'\n", "python-dotenv"),
+fn by_default_an_env_export_refuses_what_any_reader_would_misread_but_a_document_holds_it() {
+    for (name, value, able) in [
+        ("log-level", "info", "node, python-dotenv, compose"),
+        ("db.host", "a b", "node, python-dotenv, compose"),
+        ("A", r#"{"msg":"don't"}"#, "sh, python-dotenv, compose"),
+        ("A", "${HOME}", "sh, node, compose"),
+        ("A", "it's \"\nB=1", "sh, python-dotenv, compose"),
+        ("A", "C:\\", "sh, node"),
     ] {
-        let (line, warning) = super::env::best_assignment(name, value).unwrap();
+        let items = [value::new_item(name.to_owned(), value.into(), None)];
+        let error = write::env(&items, &[]).unwrap_err();
+        assert!(error.ends_with(&format!("--env-reader: {able}")), "{error}");
         assert_eq!(
-            (line.as_str(), warning),
-            (expected, Some(format!("these readers would misread {name:?}: {readers}")))
+            pairs(&import(".env", write::env_document(&items).unwrap()).unwrap().items),
+            pairs(&items)
         );
-        assert_eq!(lines(".env", &line), [format!("{name}={value}")]);
     }
-    for (name, value) in [("A", "it's \"\nB=1"), ("A", "it's \" B=1"), ("A", "C:\\"), ("A B", "1")] {
-        assert!(super::env::best_assignment(name, value).is_err(), "{value:?}");
-    }
+    assert!(super::env::own_assignment("A B", "1").is_err());
 }
 
 #[test]

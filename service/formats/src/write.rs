@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use clap::ValueEnum as _;
 use holdfast_api::config::ConfigItem;
 use holdfast_runtime::document::{self, Syntax};
 
@@ -271,21 +272,24 @@ pub(crate) fn yaml_value(text: &str, indent: &str) -> String {
     std::iter::once(header).chain(lines).collect()
 }
 
-/// Fails unless each of the readers gets every variable unchanged. Without readers, it warns instead where that is safe.
-pub fn env(
+/// Fails unless each of the readers gets every variable unchanged. Without any, that applies to all known readers.
+pub fn env(items: &[ConfigItem], readers: &[EnvReader]) -> Result<String, String> {
+    let readers = if readers.is_empty() { EnvReader::value_variants() } else { readers };
+    env_lines(items, |name, value| env::assignment(name, value, readers))
+}
+
+/// Writes a `.env` document that is edited and imported again, and that no other program reads.
+pub(crate) fn env_document(items: &[ConfigItem]) -> Result<String, String> {
+    env_lines(items, env::own_assignment)
+}
+
+fn env_lines(
     items: &[ConfigItem],
-    readers: &[EnvReader],
-    warnings: &mut Vec<String>,
+    assign: impl Fn(&str, &str) -> Result<String, String>,
 ) -> Result<String, String> {
     let line = |item: &ConfigItem| {
         let text = text(item).filter(|text| !text.contains('\0'));
-        let text = text.ok_or_else(|| format!("the value of {:?} is binary", item.key))?;
-        if !readers.is_empty() {
-            return env::assignment(&item.key, text, readers);
-        }
-        let (line, warning) = env::best_assignment(&item.key, text)?;
-        warnings.extend(warning);
-        Ok(line)
+        assign(&item.key, text.ok_or_else(|| format!("the value of {:?} is binary", item.key))?)
     };
     items.iter().filter(|item| !leaf::is_empty_map(item)).map(line).collect()
 }

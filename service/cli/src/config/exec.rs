@@ -1,6 +1,5 @@
 //! `holdfast config exec`: runs a program with the keys of a prefix as environment variables.
 
-use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::io::{self, ErrorKind};
 use std::os::unix::ffi::OsStrExt;
@@ -14,12 +13,10 @@ use holdfast_api::terminal::printable;
 use holdfast_runtime::exit::{ExitReason, Fatal};
 
 use crate::config::source::{self, SourceArgs};
+use crate::config::variables::AllowArg;
 use crate::target::ClientTarget;
 use crate::{child, names, output};
-use holdfast_formats::directory::Files;
 
-/// Linux's limit for one variable, with its name, `=` and terminator.
-const VARIABLE_BYTES_MAX: usize = 128 << 10;
 const REPORT_PERIOD: Duration = Duration::from_secs(5);
 /// The longest delay of an exit. It outlasts an election.
 const LAST_REPORT_TIME: Duration = Duration::from_secs(3);
@@ -35,6 +32,8 @@ pub(super) struct ExecArgs {
     /// Do not convert the names to upper case
     #[arg(long)]
     keep_case: bool,
+    #[command(flatten)]
+    allow: AllowArg,
     /// Command to run, with its arguments
     #[arg(last = true, required = true, value_name = "CMD")]
     command: Vec<String>,
@@ -42,14 +41,14 @@ pub(super) struct ExecArgs {
 
 /// `holdfast config exec`. The program replaces this process, unless that stays to report for it.
 pub(super) async fn exec(args: ExecArgs, target: &ClientTarget) -> Result<ExitCode, Fatal> {
-    let ExecArgs { prefixes, source, keep_case, command } = args;
+    let ExecArgs { prefixes, source, keep_case, allow, command } = args;
     let (program, arguments) = command.split_first().expect("a command is required");
     let cannot_run = |cause: &str| printable(&format!("cannot run {program}: {cause}"));
     let mut follower = source.consumer(target, &prefixes, program, true).follow();
     let snapshot = follower.next().await.map_err(|error| source::failed(target, &error))?;
     source::warn_if_cached(&follower, &snapshot);
     source::warnings(&prefixes, &snapshot).iter().for_each(|warning| output::warning(warning));
-    let variables = variables(source::files(&snapshot), |_| keep_case);
+    let variables = allow.variables(source::files(&snapshot), |_| keep_case);
     match &variables {
         Ok(_) => {
             follower.applied(&snapshot).await.unwrap_or_else(|error| output::warning(&error.to_string()))
@@ -106,25 +105,4 @@ async fn run_and_report(
     // The result of the program does not depend on the cluster.
     drop(client.with_deadline(LAST_REPORT_TIME).report_consumer(&target.namespace, &report).await);
     Ok(status)
-}
-
-/// Returns the values by the names of their variables.
-pub(super) fn variables(values: Files, keeps_case: impl Fn(&str) -> bool) -> Result<Files, String> {
-    let mut variables = Files::new();
-    let mut keys = BTreeMap::new();
-    for (key, value) in values {
-        let name = key.replace(|c: char| !c.is_alphanumeric(), "_");
-        let name = if keeps_case(&key) { name } else { name.to_uppercase() };
-        if value.contains(&0) {
-            return Err(format!("the value of {key:?} contains a NUL byte; use `holdfast config sync`"));
-        }
-        if name.len() + value.len() + 2 > VARIABLE_BYTES_MAX {
-            return Err(format!("{key:?} exceeds {VARIABLE_BYTES_MAX} bytes; use `holdfast config sync`"));
-        }
-        if let Some(other) = keys.insert(name.clone(), key.clone()) {
-            return Err(format!("both {other:?} and {key:?} would be the variable {name}"));
-        }
-        variables.insert(name, value);
-    }
-    Ok(variables)
 }

@@ -37,7 +37,7 @@ pub(super) struct ExportArgs {
     #[arg(long, value_name = "NAME")]
     name: Option<String>,
     /// Programs that must read the output of --format env correctly. The export fails for a key that
-    /// one of them would misread [default: only a warning, unless a value could define another variable]
+    /// one of them would misread [default: all of them]
     #[arg(long, value_enum, value_name = "READER[,READER]", value_delimiter = ',')]
     env_reader: Option<Vec<EnvReader>>,
 }
@@ -100,7 +100,7 @@ pub(super) async fn export(args: ExportArgs, target: &ClientTarget) -> Result<()
         (ExportFormat::Toml, Syntax::Toml),
     ];
     let syntax = syntax.into_iter().find(|(of, _)| *of == format);
-    let mut warnings = syntax.map(|(_, syntax)| write::lost_types(&items, syntax)).unwrap_or_default();
+    let warnings = syntax.map(|(_, syntax)| write::lost_types(&items, syntax)).unwrap_or_default();
     let written = match format {
         ExportFormat::Ndjson => unreachable!("it has returned above"),
         ExportFormat::Directory => {
@@ -115,7 +115,7 @@ pub(super) async fn export(args: ExportArgs, target: &ClientTarget) -> Result<()
         ExportFormat::Yaml => write::yaml(&items),
         ExportFormat::Toml => write::toml(&items),
         ExportFormat::Properties => write::properties(&items),
-        ExportFormat::Env => write::env(&items, env_reader.as_deref().unwrap_or_default(), &mut warnings),
+        ExportFormat::Env => write::env(&items, env_reader.as_deref().unwrap_or_default()),
         ExportFormat::Ini => write::ini(&items),
         ExportFormat::Configmap => write::config_map(&items, &name.unwrap_or(object_name(last))),
     };

@@ -7,6 +7,7 @@
 //!   sync     a directory that follows a prefix        exec     keys as environment variables
 //!   value    previews of values                        any_key  keys that are not paths
 //!   source   layers and releases for export, sync and exec        release  releases and rollouts
+//!   variables  the variables of keys, and those that a key must not set
 //! ```
 
 mod any_key;
@@ -27,6 +28,7 @@ mod source;
 mod sync;
 mod syntax;
 mod value;
+mod variables;
 mod watch;
 
 use std::process::ExitCode;
@@ -307,7 +309,8 @@ enum Command {
     ///
     /// A variable's name is the key without PREFIX, in upper case, with _ for every character that
     /// is not a letter or a digit: app/db/host becomes DB_HOST. The keys are read once, at one
-    /// revision, and override inherited variables.
+    /// revision, and override inherited variables. One that controls the program, such as PATH or
+    /// LD_PRELOAD, needs --allow.
     ///
     /// CMD receives the signals and sets the exit code. It replaces this process, or with
     /// --released or --name is its child. The exit code is

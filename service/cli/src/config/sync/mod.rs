@@ -24,7 +24,7 @@ use holdfast_api::duration;
 use holdfast_runtime::exit::{ExitReason, Fatal};
 use rustix::process::Signal;
 
-use self::file::FileFormat;
+use self::file::{EnvArgs, FileFormat};
 use self::health::{Health, Probe};
 use self::process::Program;
 use self::syncer::Syncer;
@@ -51,6 +51,8 @@ pub(super) struct SyncArgs {
     /// Format of --file [default: from its name]
     #[arg(long, value_enum, requires = "file")]
     format: Option<FileFormat>,
+    #[command(flatten)]
+    env: EnvArgs,
     /// Shell command that must accept the new files before they replace the old. {} stands for their directory, or for the --file
     #[arg(long, value_name = "COMMAND")]
     check: Option<String>,
@@ -160,6 +162,9 @@ pub(super) async fn sync(mut args: SyncArgs, target: &ClientTarget) -> Result<Ex
                 .or_else(named)
                 .ok_or_else(|| usage("the name of --file shows no format; add --format"))?,
         );
+    }
+    if args.env.is_given() && !matches!(args.format, Some(FileFormat::Env)) {
+        return Err(usage("--env-reader and --allow need a --file in the format env"));
     }
     let has_children = args.exec || args.check.is_some() || matches!(args.health, Some(Probe::Command(_)));
     // Without a last report, its place in a rollout would stay taken for 20 s.

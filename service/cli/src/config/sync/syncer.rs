@@ -192,7 +192,7 @@ impl<'a> Syncer<'a> {
 
     async fn files(&self, snapshot: &ConfigSnapshot) -> Result<Files, String> {
         if let Some((name, format)) = self.args.file.clone().zip(self.args.format) {
-            return Ok([(name, format.write(snapshot)?.into_bytes())].into());
+            return Ok([(name, format.write(snapshot, &self.args.env)?.into_bytes())].into());
         }
         let files = source::files(snapshot);
         for (name, new) in files.iter().filter(|(name, _)| directory::obstacle(name, &files).is_none()) {

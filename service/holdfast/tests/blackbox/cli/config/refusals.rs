@@ -4,7 +4,7 @@ use anyhow::{Result, ensure};
 use holdfast_tests::harness::{Scratch, Shell};
 
 use super::transfer::sync::Running;
-use super::{CONFLICT, FAILED, NOT_FOUND, node, put};
+use super::{CONFLICT, FAILED, NOT_FOUND, USAGE, node, put, text};
 
 const UNAVAILABLE: i32 = 5;
 
@@ -60,4 +60,39 @@ async fn a_new_leader_does_not_take_silent_consumers_for_none() -> Result<()> {
     cluster.node_mut(0).restart()?;
     cluster.wait_serving().await?;
     fails(&shell, "config release rm app/ *", UNAVAILABLE, "--force")
+}
+
+#[tokio::test]
+async fn a_key_sets_a_variable_that_controls_the_program_only_if_that_is_allowed() -> Result<()> {
+    let (_cluster, shell) = node().await?;
+    let scratch = Scratch::new()?;
+    put(&shell, "app/home", "/index.html")?;
+    put(&shell, "app/ld/library/path", "/srv/uploads")?;
+    let exec = |flags: &str| format!("config exec app/{flags} -- printenv HOME");
+    fails(&shell, &exec(""), FAILED, "--allow HOME,LD_LIBRARY_PATH")?;
+    fails(&shell, &exec(" --allow HOME"), FAILED, "--allow LD_LIBRARY_PATH")?;
+    assert_eq!(run(&shell, &exec(" --allow HOME,LD_LIBRARY_PATH"))?, "/index.html\n");
+    assert_eq!(run(&shell, "config exec app/ --keep-case -- printenv home")?, "/index.html\n");
+
+    let sync = format!("config sync app/ {} --once --file", text(scratch.path())?);
+    fails(&shell, &format!("{sync} a.env"), FAILED, "--allow LD_LIBRARY_PATH")?;
+    ensure!(!scratch.path().join("a.env").exists());
+    run(&shell, &format!("{sync} a.env --allow LD_LIBRARY_PATH"))?;
+    fails(&shell, &format!("{sync} a.yaml --allow HOME"), USAGE, "format env")
+}
+
+#[tokio::test]
+async fn an_env_file_that_a_reader_would_misread_needs_its_readers_named() -> Result<()> {
+    let (_cluster, shell) = node().await?;
+    let scratch = Scratch::new()?;
+    put(&shell, "app/PASSWORD", "a${b}")?;
+    let sync = format!("config sync app/ {} --once --file a.env", text(scratch.path())?);
+    for command in ["config export app/ --format env", &sync] {
+        fails(&shell, command, FAILED, "--env-reader: sh, node, compose")?;
+        fails(&shell, &format!("{command} --env-reader python-dotenv"), FAILED, "PASSWORD")?;
+        ensure!(!scratch.path().join("a.env").exists());
+        run(&shell, &format!("{command} --env-reader sh,node"))?;
+    }
+    assert_eq!(std::fs::read_to_string(scratch.path().join("a.env"))?, "PASSWORD='a${b}'\n");
+    Ok(())
 }
