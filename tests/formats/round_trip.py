@@ -63,5 +63,5 @@ for _ in range(int(sys.argv[3])):
         document = f"{{{', '.join(lines)}}}" if syntax == "json" else "\n".join(lines)
         # Each document replaces one of another syntax.
         config("import", "-", "--prefix", "doc/", "--prune", "--format", syntax, text=document)
-        before, after = leaves(parse(document)), leaves(parse(config("export", "doc/", "--format", syntax)))
+        before, after = leaves(parse(document)), leaves(parse(config("export", "doc/", "--allow-empty", "--format", syntax)))
         assert before == after, f"seed {sys.argv[2]}, {syntax}: {sorted(before - after)} became {sorted(after - before)}"

@@ -171,11 +171,20 @@ async fn revoke(target: &ClientTarget, subject: String) -> Result<(), Fatal> {
 async fn report(target: &ClientTarget) -> Result<(), Fatal> {
     let report = target.client().access_report().await;
     let report = report.map_err(|error| failed(target, "get the access report", &error))?.value;
-    if !report.unreachable.is_empty() {
-        let members = printable(&report.unreachable.join(", "));
-        output::warning(&format!("the report is incomplete: no response from {members}"));
+    output::result(target.output, &report, show_report)?;
+    if report.unreachable.is_empty() {
+        return Ok(());
     }
-    output::result(target.output, &report, show_report)
+    let why = format!(
+        "no response from {}, so their denials are missing",
+        printable(&report.unreachable.join(", "))
+    );
+    Err(target.refused(
+        ExitReason::Unavailable,
+        "complete the access report",
+        &why,
+        "repeat it when all members respond",
+    ))
 }
 
 fn show_report(report: &AccessReport) -> Result<(), Fatal> {
@@ -191,7 +200,8 @@ fn show_report(report: &AccessReport) -> Result<(), Fatal> {
         ]
     };
     if report.denials.is_empty() {
-        output::line("No request was denied.")?;
+        let by = if report.unreachable.is_empty() { "" } else { " by the members that responded" };
+        output::line(&format!("No request was denied{by}."))?;
     } else {
         let rows: Vec<_> = report.denials.iter().map(row).collect();
         output::table(&["SUBJECT", "ADDRESS", "COUNT", "LAST SEEN", "REASON"], &rows)?;

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
 
+use holdfast_api::client::ConfigError;
 use holdfast_api::query::ListQuery;
 use holdfast_runtime::document::Syntax;
 use holdfast_runtime::exit::{ExitReason, Fatal};
@@ -40,6 +41,9 @@ pub(super) struct ExportArgs {
     /// one of them would misread [default: all of them]
     #[arg(long, value_enum, value_name = "READER[,READER]", value_delimiter = ',')]
     env_reader: Option<Vec<EnvReader>>,
+    /// Accept a prefix that has no keys. The format ndjson always does
+    #[arg(long)]
+    allow_empty: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -69,7 +73,7 @@ enum ExportFormat {
 
 /// `holdfast config export`.
 pub(super) async fn export(args: ExportArgs, target: &ClientTarget) -> Result<(), Fatal> {
-    let ExportArgs { mut prefixes, release, at, format, to, name, env_reader } = args;
+    let ExportArgs { mut prefixes, release, at, format, to, name, env_reader, allow_empty } = args;
     let usage = |cause: &str| Fatal::new(ExitReason::Usage, cause);
     if to.is_some() != (format == ExportFormat::Directory) {
         return Err(usage("--to and --format directory go together; other formats go to standard output"));
@@ -90,7 +94,13 @@ pub(super) async fn export(args: ExportArgs, target: &ClientTarget) -> Result<()
     let last = prefixes.last().map_or("", String::as_str);
     let snapshot = match release {
         Some(release) => super::release::read(target, last, &release).await?.into(),
-        None => source::read(target, &prefixes, at).await?,
+        None => {
+            let snapshot = source::read_at(target, &prefixes, at).await?;
+            if let Some(prefix) = snapshot.empty_prefixes.first().filter(|_| !allow_empty) {
+                return Err(source::failed(target, &ConfigError::Empty(prefix.clone())));
+            }
+            snapshot
+        }
     };
     source::warnings(&prefixes, &snapshot).iter().for_each(|warning| output::warning(warning));
     let items = source::items(&snapshot);

@@ -25,6 +25,9 @@ use crate::target::ClientTarget;
 /// The time after which the diff of one value stops looking for the shortest result.
 const DIFF_TIMEOUT: Duration = Duration::from_millis(500);
 
+/// How a [`substitute`] differs from the compacted revision.
+const SUBSTITUTE: &str = "has the same values, but lacks any key that was deleted in between";
+
 /// The key of a command that can also act on a prefix.
 #[derive(Debug, Args)]
 pub(super) struct SelectionArgs {
@@ -161,7 +164,14 @@ pub(super) async fn rollback(
     target: &ClientTarget,
 ) -> Result<(), Fatal> {
     let options = args.options(&prefix, guard)?;
-    let to = complete_revision(&prefix, to, target).await;
+    if let Some(oldest) = substitute(&prefix, to, target).await {
+        return Err(target.refused(
+            ExitReason::Refused,
+            &format!("roll back {}", describe_prefix(target, &prefix)),
+            &format!("revision {to} is compacted; nothing was changed"),
+            &format!("--to {oldest} {SUBSTITUTE}"),
+        ));
+    }
     if args.dry_run {
         return preview_rollback(prefix, to, secrets, target).await;
     }
@@ -188,9 +198,9 @@ pub(super) async fn rollback(
     })
 }
 
-/// Returns a revision, or if that is compacted, the oldest one that is not, provided that the history of the prefix shows no change
-/// in between. The request that uses the result reports any error.
-async fn complete_revision(prefix: &str, wanted: u64, target: &ClientTarget) -> u64 {
+/// For a compacted revision, returns the oldest one that is not, provided that the history of the prefix shows no change in
+/// between. The caller's own request reports any error.
+async fn substitute(prefix: &str, wanted: u64, target: &ClientTarget) -> Option<u64> {
     let client = target.client();
     let namespace = &target.namespace;
     let list = ListQuery {
@@ -200,11 +210,9 @@ async fn complete_revision(prefix: &str, wanted: u64, target: &ClientTarget) -> 
         ..ListQuery::default()
     };
     let Err(ClientError::Problem(problem)) = client.list_config(namespace, &list).await else {
-        return wanted;
+        return None;
     };
-    let Some(oldest) = problem.revision.filter(|_| problem.code() == ErrorCode::RevisionCompacted) else {
-        return wanted;
-    };
+    let oldest = problem.revision.filter(|_| problem.code() == ErrorCode::RevisionCompacted)?;
     let query = PrefixHistoryQuery {
         prefix: prefix.to_owned(),
         limit: Some(1),
@@ -213,17 +221,12 @@ async fn complete_revision(prefix: &str, wanted: u64, target: &ClientTarget) -> 
     };
     let last =
         client.prefix_history(namespace, &query).await.ok().and_then(|mut page| page.value.revisions.pop());
-    let Some(last) = last.filter(|last| last.revision <= wanted) else { return wanted };
+    let last = last.filter(|last| last.revision <= wanted)?;
     // That key has a version, so it is unreadable only if a restore has lost the revision, whose changes no history shows.
     let then = ReadQuery { at_revision: Some(wanted), ..ReadQuery::default() };
     let read = client.get_config(namespace, &last.first_key, &then).await;
-    if read.is_err_and(|error| error.code() == Some(ErrorCode::RevisionCompacted)) {
-        return wanted;
-    }
-    output::warning(&format!(
-        "revision {wanted} is compacted, so revision {oldest} is used; it has the same values, but lacks any key that was deleted in between"
-    ));
-    oldest
+    let is_lost = read.is_err_and(|error| error.code() == Some(ErrorCode::RevisionCompacted));
+    (!is_lost).then_some(oldest)
 }
 
 async fn preview_rollback(
@@ -285,7 +288,12 @@ pub(super) async fn diff(
     secrets: ShowSecrets,
     target: &ClientTarget,
 ) -> Result<bool, Fatal> {
-    let from = complete_revision(&prefix, from, target).await;
+    let substitute = substitute(&prefix, from, target).await.inspect(|oldest| {
+        output::warning(&format!(
+            "revision {from} is compacted, so revision {oldest} is used; it {SUBSTITUTE}"
+        ));
+    });
+    let from = substitute.unwrap_or(from);
     let diff = read_diff(prefix, from, to, secrets, target).await?;
     print_diff(target, &diff)?;
     Ok(diff.changes.is_empty())

@@ -196,8 +196,12 @@ pub(super) async fn erase(
     let erased = target.client().erase(&target.namespace, &request).await;
     let result = erased.map_err(|error| target.failed(&format!("erase {what}"), &error))?.value;
     if result.erased + result.existing == 0 {
-        output::warning(&format!(
-            "found no version of {what}; check the spelling, the namespace and --prefix"
+        let advice = "check the spelling, the namespace and --prefix; a deleted key that was erased before has no versions";
+        return Err(target.refused(
+            ExitReason::NotFound,
+            &format!("erase {what}"),
+            "no version was found",
+            advice,
         ));
     }
     output::result(target.output, &result, |result| {

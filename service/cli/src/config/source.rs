@@ -136,17 +136,22 @@ pub(super) async fn read(
     prefixes: &[String],
     at: Option<u64>,
 ) -> Result<ConfigSnapshot, Fatal> {
-    let snapshot = target
-        .client()
-        .config(&target.namespace, prefixes)
-        .read(at)
-        .await
-        .map_err(|error| failed(target, &error.into()))?;
+    let snapshot = read_at(target, prefixes, at).await?;
     snapshot
         .empty_prefixes
         .iter()
         .for_each(|prefix| output::warning(&format!("no key starts with {prefix:?}")));
     Ok(snapshot)
+}
+
+/// Reads prefixes at a revision, or at the newest.
+pub(super) async fn read_at(
+    target: &ClientTarget,
+    prefixes: &[String],
+    at: Option<u64>,
+) -> Result<ConfigSnapshot, Fatal> {
+    let snapshot = target.client().config(&target.namespace, prefixes).read(at).await;
+    snapshot.map_err(|error| failed(target, &error.into()))
 }
 
 /// Returns the items with their names as keys.

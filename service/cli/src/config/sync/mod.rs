@@ -73,6 +73,9 @@ pub(super) struct SyncArgs {
     settle: Option<Duration>,
     #[command(flatten)]
     syntax: SyntaxArg,
+    /// Skip the keys that cannot be files, such as a beside a/b, instead of keeping the old files
+    #[arg(long, conflicts_with = "file")]
+    allow_skipped: bool,
     /// Exit after the first sync
     #[arg(long)]
     once: bool,

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use rustix::io::Errno;
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::time::{Instant, sleep};
 
@@ -29,7 +30,7 @@ impl Program {
     }
 
     /// Signals the processes, and returns those that this is meant to end.
-    pub(super) fn signal(&self, may_be_absent: bool) -> Vec<Pid> {
+    pub(super) fn signal(&self, may_be_absent: bool) -> Result<Vec<Pid>, String> {
         let name = &self.name;
         let found = self.watch_anew();
         if found.is_empty() && !may_be_absent {
@@ -37,19 +38,33 @@ impl Program {
                 "no process is named {name:?}; a pod needs shareProcessNamespace: true"
             ));
         }
-        let mut ending = Vec::new();
-        for id in found {
-            match kill_process(id, self.signal) {
-                Ok(()) if self.signal == Signal::TERM => ending.push(id),
-                Ok(()) => {}
+        let signalled =
+            self.signalled(found.into_iter().map(|id| kill_process(id, self.signal).map(|()| id)))?;
+        Ok(if self.signal == Signal::TERM { signalled } else { Vec::new() })
+    }
+
+    /// Returns the processes that got the signal. Fails if all refused it, because the program then runs its old config.
+    fn signalled(&self, results: impl Iterator<Item = Result<Pid, Errno>>) -> Result<Vec<Pid>, String> {
+        let mut signalled = Vec::new();
+        let mut failure = None;
+        for result in results {
+            match result {
+                Ok(id) => signalled.push(id),
+                // It has ended since.
+                Err(Errno::SRCH) => {}
                 Err(error) => {
-                    output::warning(&format!(
-                        "cannot signal {name:?}: {error}; it must run as the same user"
-                    ));
+                    failure =
+                        Some(format!("cannot signal {:?}: {error}; it must run as the same user", self.name));
                 }
             }
         }
-        ending
+        match failure {
+            Some(failure) if signalled.is_empty() => return Err(failure),
+            // Another user may run a program of the same name.
+            Some(failure) => output::warning(&failure),
+            None => {}
+        }
+        Ok(signalled)
     }
 
     /// Waits until as many other processes have replaced these.
@@ -87,5 +102,20 @@ impl Program {
         } else {
             Ok(())
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_reload_fails_if_every_process_refuses_the_signal() {
+        let program = Program::new("nginx".to_owned(), Signal::HUP);
+        let own = rustix::process::getpid();
+        let signalled = |results: &[Result<Pid, Errno>]| program.signalled(results.iter().copied());
+        assert!(signalled(&[Err(Errno::PERM), Err(Errno::SRCH)]).unwrap_err().contains("same user"));
+        assert_eq!(signalled(&[Err(Errno::PERM), Ok(own)]), Ok(vec![own]));
+        assert_eq!(signalled(&[Err(Errno::SRCH)]), Ok(Vec::new()));
     }
 }

@@ -45,6 +45,8 @@ pub(super) struct Syncer<'a> {
     /// Its processes that `--signal term` has told to end.
     ending: Vec<Pid>,
     descendants: Option<&'a Descendants>,
+    /// Why it has not been signalled for the present files.
+    signal_failure: Option<String>,
     has_synced: bool,
     /// The names whose place another file has taken.
     taken: Vec<String>,
@@ -72,6 +74,7 @@ impl<'a> Syncer<'a> {
             directory,
             target,
             descendants,
+            signal_failure: None,
             has_synced: false,
             taken: Vec::new(),
             is_reloaded: false,
@@ -173,7 +176,7 @@ impl<'a> Syncer<'a> {
     }
 
     fn check_delivered(&self) -> Result<(), String> {
-        let Some(name) = self.taken.first() else { return Ok(()) };
+        let Some(name) = self.taken.first() else { return self.signal_failure.clone().map_or(Ok(()), Err) };
         let path = self.directory.join(name);
         Err(printable(&format!(
             "{} was not delivered, because another file is in its place; remove that",
@@ -195,7 +198,15 @@ impl<'a> Syncer<'a> {
             return Ok([(name, format.write(snapshot, &self.args.env)?.into_bytes())].into());
         }
         let files = source::files(snapshot);
-        for (name, new) in files.iter().filter(|(name, _)| directory::obstacle(name, &files).is_none()) {
+        for (name, new) in &files {
+            if let Some(cause) = directory::obstacle(name, &files) {
+                if self.args.allow_skipped {
+                    continue;
+                }
+                return Err(format!(
+                    "{name:?} cannot be a file: {cause}; --allow-skipped leaves such keys out"
+                ));
+            }
             let old = async { std::fs::read(self.directory.join(DATA_LINK).join(name)).ok() };
             self.args
                 .syntax
@@ -232,7 +243,12 @@ impl<'a> Syncer<'a> {
             self.is_reloaded = false;
         }
         match &self.program {
-            Some(program) if published.is_changed => self.ending = program.signal(is_first),
+            Some(program) if published.is_changed || self.signal_failure.is_some() => {
+                (self.ending, self.signal_failure) = match program.signal(is_first) {
+                    Ok(ending) => (ending, None),
+                    Err(failure) => (Vec::new(), Some(failure)),
+                };
+            }
             Some(program) => drop(program.watch_anew()),
             None => {}
         }

@@ -181,6 +181,7 @@ async fn only_an_owner_erases_or_changes_the_retention_and_both_are_audited() ->
             .shell()?
             .with_env("HOLDFAST_TOKEN", &cluster.token_with_role(role, role, Some("default")).await?);
         for (args, is_allowed) in [
+            ("put db/password leaked", true),
             ("erase --prefix db/", may),
             ("retention --versions 3", may),
             ("retention", true),

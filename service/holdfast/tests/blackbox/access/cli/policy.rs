@@ -4,7 +4,7 @@ use anyhow::{Context, Result, ensure};
 use holdfast_tests::harness::{AccessMode, Cluster, Shell};
 use serde_json::json;
 
-use super::{DENIED, NEGATIVE, NOT_FOUND, USAGE, contains, shell_with, text_of, words};
+use super::{DENIED, NEGATIVE, NOT_FOUND, UNAVAILABLE, USAGE, contains, shell_with, text_of, words};
 
 #[tokio::test]
 async fn an_admin_manages_the_policy_from_the_command_line() -> Result<()> {
@@ -107,4 +107,16 @@ fn issuers(cluster: &Cluster, admin: &Shell) -> Result<()> {
     let issuer = admin.json(&words("access issuer get corp"))?;
     ensure!(issuer["url"] == url && issuer["ca"] == security.ca().pem(), "{issuer}");
     Ok(())
+}
+
+#[tokio::test]
+async fn a_report_without_a_member_is_no_success() -> Result<()> {
+    let mut cluster = Cluster::start_secure(3, AccessMode::Permissive).await?;
+    let admin = shell_with(&cluster, cluster.security().admin_token())?;
+    admin.text(&words("access report"))?;
+    let follower = (cluster.wait_leader().await? + 1) % 3;
+    cluster.node_mut(follower).stop().await?;
+    let report = admin.run(&words("access report"))?;
+    ensure!(report.status.code() == Some(UNAVAILABLE) && !report.stdout.is_empty(), "{report:?}");
+    contains(&String::from_utf8(report.stderr)?, &["no response from"])
 }

@@ -1,11 +1,14 @@
 //! A command that knows of harm fails and changes nothing, unless a flag names that intent.
 
-use anyhow::{Result, ensure};
-use holdfast_tests::harness::{Scratch, Shell};
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use holdfast_tests::harness::{Cluster, NodeOptions, Polled, Scratch, Shell, poll};
 
 use super::transfer::sync::Running;
-use super::{CONFLICT, FAILED, NOT_FOUND, USAGE, node, put, text};
+use super::{CONFLICT, FAILED, NOT_FOUND, USAGE, keys, node, put, text, with_input};
 
+const TIMEOUT: Duration = Duration::from_secs(60);
 const UNAVAILABLE: i32 = 5;
 
 fn run(shell: &Shell, line: &str) -> Result<String> {
@@ -94,5 +97,71 @@ async fn an_env_file_that_a_reader_would_misread_needs_its_readers_named() -> Re
         run(&shell, &format!("{command} --env-reader sh,node"))?;
     }
     assert_eq!(std::fs::read_to_string(scratch.path().join("a.env"))?, "PASSWORD='a${b}'\n");
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_mistyped_name_is_neither_erased_nor_exported_with_success() -> Result<()> {
+    let (_cluster, shell) = node().await?;
+    put(&shell, "app/password", "leaked")?;
+    fails(&shell, "config erase app/pasword", NOT_FOUND, "spelling")?;
+    fails(&shell, "config erase --prefix ap/", NOT_FOUND, "spelling")?;
+    run(&shell, "config erase app/password")?;
+    fails(&shell, "config export app/ prod/ --format env", NOT_FOUND, "--allow-empty")?;
+    assert_eq!(run(&shell, "config export app/ prod/ --format env --allow-empty")?, "password=leaked\n");
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_sync_leaves_out_a_key_only_if_that_is_allowed() -> Result<()> {
+    let (_cluster, shell) = node().await?;
+    let scratch = Scratch::new()?;
+    put(&shell, "app/ui", "shadowed")?;
+    put(&shell, "app/ui/color", "green")?;
+    let sync = format!("config sync app/ {} --once", text(scratch.path())?);
+    fails(&shell, &sync, FAILED, "--allow-skipped")?;
+    ensure!(!scratch.path().join("ui").exists());
+    run(&shell, &format!("{sync} --allow-skipped"))?;
+    assert_eq!(std::fs::read_to_string(scratch.path().join("ui/color"))?, "green");
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_rollback_goes_to_no_other_revision_than_the_named_one() -> Result<()> {
+    let args = ["--compaction-period-ms", "100", "--found-history-versions", "2", "--found-history-ms", "1"];
+    let options = NodeOptions { args: args.map(str::to_owned).to_vec(), env: Vec::new() };
+    let cluster = Cluster::start_with(1, &options).await?;
+    let shell = Shell::at(&cluster.endpoints())?;
+    put(&shell, "app/deleted", "1")?;
+    let good = put(&shell, "app/color", "green")?;
+    run(&shell, "config rm app/deleted")?;
+    let rollback = format!("config rollback --prefix app/ --to {good}");
+    poll("the deleted key to be compacted", TIMEOUT, async || {
+        let compacted = put(&shell, "other", "1")
+            .and_then(|_| fails(&shell, &format!("{rollback} --dry-run"), FAILED, "lacks any key"));
+        compacted.map_or_else(|error| Polled::NotYet(error.to_string()), Polled::Ready)
+    })
+    .await?;
+    run(&shell, "config retention --age 1h")?;
+    put(&shell, "app/color", "red")?;
+    let message = shell.refusal(FAILED, &Vec::from_iter(rollback.split(' ')))?;
+    assert_eq!(run(&shell, "config get app/color")?.trim(), "red");
+    let later =
+        message.split_once("--to ").and_then(|(_, rest)| rest.split(' ').next()).context(message.clone())?;
+    run(&shell, &format!("config rollback --prefix app/ --to {later}"))?;
+    assert_eq!(run(&shell, "config get app/color")?.trim(), "green");
+    Ok(())
+}
+
+#[tokio::test]
+async fn an_imported_property_does_not_miss_the_secret_mark_of_its_folder() -> Result<()> {
+    let (_cluster, shell) = node().await?;
+    run(&shell, "config secret add app/db/")?;
+    for _ in 0..2 {
+        let import = ["config", "import", "--prefix=app/", "--format=properties", "--prune"];
+        let output = with_input(&shell, &import, b"db.password=hunter2\nlog.level=info\n")?;
+        ensure!(output.status.success(), "{output:?}");
+        assert_eq!(keys(&shell.json(&["config", "list"])?), ["app/db/password", "app/log.level"]);
+    }
     Ok(())
 }

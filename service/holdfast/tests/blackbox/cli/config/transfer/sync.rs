@@ -69,7 +69,7 @@ async fn a_directory_follows_its_prefix_through_an_outage_a_compaction_and_a_res
     put(&shell, "app/ui/color", "green")?;
     put(&shell, "app/ui", "shadowed")?;
     shell.text(&["backup", text(&backup)?])?;
-    let once = ["config", "sync", "app/", text(&folder)?, "--once", "--timeout", "10s"];
+    let once = ["config", "sync", "app/", text(&folder)?, "--once", "--allow-skipped", "--timeout", "10s"];
     let message = shell.refusal(FAILED, &[&once[..], &["--exec", "--", "false"]].concat())?;
     ensure!(message.contains("\"ui\" is skipped") && message.contains("false failed"), "{message}");
     ensure!(fs::read_to_string(&color)? == "green");
@@ -78,8 +78,20 @@ async fn a_directory_follows_its_prefix_through_an_outage_a_compaction_and_a_res
     let _program = Running(Command::new(&program).arg(&color).stdout(File::create(&reloads)?).spawn()?);
     contains(&reloads, "started").await?;
     let hook = format!("echo $HOLDFAST_REVISION $(cat {}) >>{}", color.display(), hooks.display());
-    let flags =
-        ["--timeout", "1s", "--process", &name, "--signal", "USR1", "--exec", "--", "sh", "-c", &hook];
+    let flags = [
+        "--allow-skipped",
+        "--timeout",
+        "1s",
+        "--process",
+        &name,
+        "--signal",
+        "USR1",
+        "--exec",
+        "--",
+        "sh",
+        "-c",
+        &hook,
+    ];
     let mut sync = Running::sync(&shell, &folder, &log, &flags)?;
     contains(&hooks, "green").await?;
     ensure!(shell.refusal(FAILED, &once)?.contains("another `holdfast config sync`"));
