@@ -5,8 +5,6 @@ use std::io::{IsTerminal as _, Write as _};
 use clap::Args;
 use holdfast_runtime::exit::{ExitReason, Fatal};
 
-use crate::output;
-
 /// Their shared flags.
 #[derive(Debug, Clone, Copy, Args)]
 pub(crate) struct ConfirmArgs {
@@ -31,17 +29,10 @@ pub(crate) fn is_interactive() -> bool {
 
 /// Says what will be lost, and fails unless the answer is yes.
 pub(crate) async fn ask(loss: &str) -> Result<(), Fatal> {
-    let statement = format!("This will {loss}. It cannot be undone.");
-    tokio::task::spawn_blocking(move || confirm(&statement)).await.unwrap_or_else(|_| Err(not_confirmed()))
-}
-
-/// Names a risk. On a terminal, it fails unless the answer is yes. A script only gets a warning. Blocks.
-///
-/// # Errors
-/// [`Fatal`] if the user declines.
-pub fn accept_risk(risk: &str, is_confirmed: bool) -> Result<(), Fatal> {
-    output::warning(risk);
-    if is_interactive() && !is_confirmed { confirm("") } else { Ok(()) }
+    if agrees(format!("This will {loss}. It cannot be undone. Continue?")).await {
+        return Ok(());
+    }
+    Err(Fatal::new(ExitReason::Usage, "not confirmed; nothing was changed; --yes skips the question"))
 }
 
 /// Asks a question, and returns whether the reply is yes.
@@ -49,16 +40,8 @@ pub(crate) async fn agrees(question: String) -> bool {
     tokio::task::spawn_blocking(move || is_yes(&question)).await.unwrap_or(false)
 }
 
-fn confirm(statement: &str) -> Result<(), Fatal> {
-    if is_yes(format!("{statement} Continue?").trim_start()) { Ok(()) } else { Err(not_confirmed()) }
-}
-
 fn is_yes(question: &str) -> bool {
     let asked = std::io::stderr().write_all(format!("{question} [y/N] ").as_bytes()).ok();
     let answer = asked.and_then(|()| std::io::stdin().lines().next()?.ok()).unwrap_or_default();
     ["y", "yes"].contains(&answer.trim().to_lowercase().as_str())
-}
-
-fn not_confirmed() -> Fatal {
-    Fatal::new(ExitReason::Usage, "not confirmed; nothing was changed; --yes skips the question")
 }

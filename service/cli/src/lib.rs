@@ -5,7 +5,7 @@ mod bootstrap;
 mod child;
 pub mod cluster;
 pub mod config;
-pub mod confirm;
+mod confirm;
 mod descendants;
 pub mod elect;
 mod encryption;
