@@ -70,12 +70,16 @@ func (t *transport) closeSessions(sessions []*Session) {
 func (s *Session) Close() error { return s.close(ErrReleased, s.transport.timeout) }
 
 func (s *Session) close(cause error, timeout time.Duration) error {
-	// Closing the client would otherwise cut the request off.
-	closing, done := context.WithCancel(context.Background())
-	defer done()
-	s.transport.atClose(closing, func() { sleep(closing, cleanUpTimeout) })
+	defer s.transport.delayClose()()
 	stopSessions(cause, s)
 	return s.delete(context.Background(), timeout)
+}
+
+// delayClose keeps a close of the client from cutting a request off, until done is called.
+func (t *transport) delayClose() (done func()) {
+	closing, done := context.WithCancel(context.Background())
+	t.atClose(closing, func() { sleep(closing, cleanUpTimeout) })
+	return done
 }
 
 // stopSessions tells the users of sessions to stop, and keeps renewing while they do.

@@ -197,6 +197,14 @@ func (c *claim) supervise() {
 		if c.ownsSession {
 			c.session.lease.end(cause)
 		}
+		// The other locks in the session of a forced claim were not forced, and expire with it.
+		if c.ownsSession || context.Cause(c.session.ctx) != ErrRevoked {
+			c.releaseForced()
+		}
+	case ErrSessionEnded:
+		if c.session.wasForced.Load() {
+			c.releaseForced()
+		}
 	case ErrMaxHold:
 		if c.ownsSession {
 			c.session.lease.dismiss(cause)
@@ -211,6 +219,12 @@ func (c *claim) supervise() {
 			_ = c.end(c.session.transport.timeout) // after a failure, the claim expires or the session keeps trying
 		}
 	}
+}
+
+// releaseForced opens the lock of a forced claim, which stays closed until its holder knows.
+func (c *claim) releaseForced() {
+	defer c.client.delayClose()()
+	_ = c.session.release(c.path, cleanUpTimeout) // after a failure, the lock opens when the TTL has passed
 }
 
 // Guard is the condition that a lock or a leadership is held with a fencing token. See [Fenced].

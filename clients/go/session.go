@@ -39,6 +39,7 @@ type Session struct {
 	claims      sync.Map        // the set of each *claim that has not ended
 	deleted     atomic.Bool     // by any of the calls that close it
 	mayExist    atomic.Bool     // whether a request may have created it
+	wasForced   atomic.Bool     // whether an administrator has ended it
 }
 
 // NewSession creates a session. ctx limits only this call.
@@ -185,6 +186,7 @@ func (s *Session) renewBy(ctx context.Context, r request) error {
 	if err == nil {
 		s.lease.renew(sentAt, claims)
 	} else if createdBy != nil && errors.As(err, &e) && isSessionGone(e) {
+		s.wasForced.Store(e.reason == "forced")
 		if e.clusterID != "" && *createdBy != "" && e.clusterID != *createdBy {
 			s.lease.end(ErrClusterChanged)
 		}

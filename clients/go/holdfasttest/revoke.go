@@ -24,6 +24,7 @@ func (n *Node) Revoke(lock string) error { return n.RevokeIn("default", lock) }
 // RevokeIn takes a lock away from its holders by a forced release. It fails if the lock has no holder.
 //
 // Their guarded writes fail at once. Their contexts end at the next keepalive, within a fifth of the TTL.
+// Only then can another client get the lock.
 func (n *Node) RevokeIn(namespace, lock string) error {
 	if err := revoke(n.Endpoint + "/v1/namespaces/" + url.PathEscape(namespace) + "/locks/" + url.PathEscape(lock)); err != nil {
 		return fmt.Errorf("holdfasttest: cannot revoke the lock %q in the namespace %q: %w", lock, namespace, err)

@@ -26,7 +26,7 @@ export interface TestNode extends AsyncDisposable {
   readonly client: (options?: Omit<ClientOptions, "endpoints">) => Client;
   /**
    * Takes a lock away from its holders by a forced release, and throws if it has none. A holder learns of that at its next
-   * guarded write, or within a fifth of its TTL.
+   * guarded write, or within a fifth of its TTL. Only then can another client get the lock.
    */
   readonly revoke: (lock: string, options?: RevokeOptions) => Promise<void>;
   /** Closes the clients that `client` has returned, stops the node and removes its data. Safe to repeat. */

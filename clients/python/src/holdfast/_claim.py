@@ -4,6 +4,7 @@ import asyncio
 import math
 import secrets
 from collections.abc import Iterable
+from contextlib import suppress
 from typing import Any, Literal
 
 from . import _clock
@@ -18,6 +19,7 @@ from ._errors import (
     decoding,
     from_problem,
     has_code,
+    is_forced,
     is_outage,
 )
 from ._holder import BLOCK_GRACE, TTL_DEFAULT, Holder, SessionHolder
@@ -119,6 +121,15 @@ class ClaimHolder(Holder):
         self.check()
         if self.session:
             self.session.wake(self.session.claims[self])
+
+    def _ended(self) -> None:
+        """Releases a claim that was forced, because its lock stays closed until the holder knows."""
+        lease = (self.session or self).lease
+        was_forced = self.hold.state()[1] == "revoked" or (lease and lease.was_forced)
+        if was_forced and self.is_in_use:
+            self.begin_abandon()
+        else:
+            super()._ended()
 
     async def _create(self, caller: Caller) -> None:
         pool = self.transport.pool
@@ -235,11 +246,18 @@ class ClaimHolder(Holder):
         if self._own_session and has_code(error, *_SESSION_ENDED):
             self.stop_renewing()
             self._own_session = SessionHolder(self.transport, self._ttl)
+        if is_forced(error):
+            self.transport.pool.spawn(self._release_unseen(self._path))
         self.id = secrets.token_hex(16)
         self.tokens = {}
         self._may_exist = False
         place.move_to_end()
         return True
+
+    async def _release_unseen(self, path: str) -> None:
+        """Opens the lock of a grant that was forced before the program saw it. If this fails, a TTL does."""
+        with suppress(HoldfastError):
+            await self.transport.send(Call("DELETE", path, "id", hedge=OVERDUE))
 
     async def _ask(self, want: Want, place: Place, until: float) -> Lease | None:
         """Makes one call of a wait. Returns the lease of the grant, or None when the next call is due."""

@@ -122,6 +122,11 @@ def from_problem(problem: Mapping[str, Any]) -> ProblemError:
     return _BY_CODE.get(problem["code"], ProblemError)(problem)
 
 
+def is_forced(error: HoldfastError) -> bool:
+    """Returns whether the error says that an administrator has ended a claim or a session."""
+    return isinstance(error, ProblemError) and error.problem.get("reason") == "forced"
+
+
 def has_code(error: BaseException, *codes: str) -> bool:
     return isinstance(error, ProblemError) and error.code in codes
 

@@ -5,7 +5,7 @@ import math
 from typing import Any
 
 from . import _clock
-from ._errors import ForeignResponseError, HoldfastError, ProblemError, ProtocolError, decoding, has_code
+from ._errors import ForeignResponseError, HoldfastError, ProblemError, ProtocolError, decoding, has_code, is_forced
 from ._lease import Grant, Lease
 from ._transport import HEDGE_DELAY, Transport
 from ._wire import Call, Reply, integer, path
@@ -129,6 +129,7 @@ async def renew(transport: Transport, lease: Lease, ttl: float, *, is_persistent
         lease.renew(*await keepalive(transport, lease.session, ttl, is_persistent=is_persistent))
     except HoldfastError as error:
         if has_code(error, "session-not-found", "session-expired"):
+            lease.was_forced = is_forced(error)
             lease.end("session-ended")
         raise
 

@@ -30,6 +30,8 @@ class Lease:
         self.holds: set[Hold] = set()
         self.listed: set[Grant] = set()
         """The grants in the last response to a keepalive."""
+        self.was_forced = False
+        """Whether an administrator has ended the session, or the claim that created it."""
         self.on_change: Callable[[], object] = lambda: None
         self._reason: Reason | None = None
 

@@ -143,14 +143,12 @@ export class Claim {
     }
   }
 
-  /** Records that the server no longer has the claim. */
+  /** Records that the server no longer has the claim, and releases it: a forced lock stays closed until its holder knows. */
   revoked(): void {
     this.#poll();
     this.#lose("revoked");
     this.lease.remove(this);
-    if (this.lease.terms.isSole) {
-      this.lease.stopRenewing();
-    }
+    void this.#delete();
   }
 
   /** The lock counts as not held before anything is sent. */

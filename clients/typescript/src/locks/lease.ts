@@ -92,7 +92,11 @@ export class Lease {
   rejected(problem: Problem | undefined): void {
     if (this.isLive()) {
       const error = new SessionEndedError(`the session ${this.terms.id} has ended`, { problem });
-      this.#end(problem?.reason === "forced" ? "revoked" : "session-ended", error);
+      const wasForced = problem?.reason === "forced";
+      this.#end(wasForced ? "revoked" : "session-ended", error);
+      if (wasForced) {
+        this.claims.forEach((claim) => claim.revoked());
+      }
     }
   }
 

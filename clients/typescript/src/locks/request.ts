@@ -199,7 +199,9 @@ export class ClaimRequest {
     } catch (error) {
       const hasEnded = hasCode(error, "wait-timeout", "claim-ended");
       const isRejected = error instanceof HoldfastError && error.applied === "no";
-      this.#mayExist = !hasEnded && (this.#mayExist || !isRejected);
+      // The lock of a forced claim stays closed until that is deleted.
+      const wasForced = hasCode(error, "claim-ended") && error.problem?.reason === "forced";
+      this.#mayExist = wasForced || (!hasEnded && (this.#mayExist || !isRejected));
       throw error;
     }
   }

@@ -58,6 +58,7 @@ class Node:
         """Takes a lock away from its holders, or raises InvalidRequestError if it has none.
 
         Their guarded writes fail from now on. They notice the loss at their next keepalive, within a fifth of the TTL.
+        Only then can another client get the lock.
         """
         target = path("namespaces", namespace, "locks", lock)
         holders = self._request("GET", target)["holders"]

@@ -112,7 +112,8 @@ impl Contender {
     pub(super) async fn revoke(&self, admin: &Client, held: &HeldLock) -> Result<()> {
         let sent_ns = self.recorder.now_ns();
         let (lock, claim) = held.claim();
-        let request = ForceReleaseRequest { fencing_token: held.token, reason: "test".to_owned() };
+        let request =
+            ForceReleaseRequest { fencing_token: held.token, reason: "test".to_owned(), now: false };
         admin.force_release("default", &held.name, &request).await?;
         self.record(sent_ns, Call::Release { lock, claim }, CallResult::Released);
         Ok(())

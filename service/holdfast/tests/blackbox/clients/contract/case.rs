@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use holdfast_api::client::{Client, LockGuard, LockRequest, WriteOptions};
 use holdfast_api::holds::LockStatus;
-use holdfast_api::locks::{ForceReleaseRequest, HolderView, QueuedView};
+use holdfast_api::locks::{HolderView, QueuedView};
 use holdfast_api::query::ReadQuery;
 use holdfast_tests::harness::{Polled, http_client, poll};
 use reqwest::Method;
@@ -194,8 +194,15 @@ impl ContractCase {
     /// Ends the last grant of the lock, or its hold, by a forced release.
     pub(super) async fn revoke(&self) -> Result<()> {
         let fencing_token = self.status().await?.lock.last_token;
-        let force = ForceReleaseRequest { fencing_token, reason: "test".to_owned() };
-        Box::pin(self.admin.force_release("default", self.name, &force)).await?;
+        let force = json!({ "fencing_token": fencing_token, "reason": "test" });
+        self.api(Method::POST, &format!("locks/{}/force-release", self.name), force).await.map(drop)
+    }
+
+    /// Ends a session as an administrator does.
+    pub(super) async fn force_end(&self, session: &str) -> Result<()> {
+        let request = self.http.post(format!("http://{}/v1/sessions/{session}/force-end", self.node));
+        let response = request.json(&json!({})).send().await?;
+        ensure!(response.status().is_success(), "{}", response.text().await?);
         Ok(())
     }
 

@@ -224,6 +224,35 @@ async fn c7_a_lock_is_lost_with_its_claim_or_its_session() -> Result<()> {
     .await
 }
 
+#[tokio::test]
+#[ignore = "needs an outside program: make test-ecosystem"]
+async fn c7_a_forced_claim_is_released_once_its_loss_is_signalled() -> Result<()> {
+    /// The next keepalive comes long before the lock would open by itself.
+    const TTL_MS: u64 = 30_000;
+    for_each_client(async |case| {
+        case.session(TTL_MS, 0).await?;
+        for (fields, ends_session) in [
+            (json!({ "ttl_ms": TTL_MS }), false),
+            (json!({ "ttl_ms": TTL_MS, "also": [case.below("second")] }), false),
+            (json!({ "session": "s" }), false),
+            (json!({ "session": "s" }), true),
+        ] {
+            let what = format!("with {fields}, and the end of the session: {ends_session}");
+            case.call("lock", fields).await?;
+            if ends_session {
+                case.force_end(&case.wait_for_holder().await?.session).await?;
+            } else {
+                case.revoke().await?;
+            }
+            let rival = case.take_over().await.context(what.clone())?;
+            case.expect_holding(0).await.context(what)?;
+            rival.release().await?;
+        }
+        Ok(())
+    })
+    .await
+}
+
 /// Gives the claims in the response to a keepalive another token.
 fn change_tokens(json: &mut Value) {
     if let Some(token) = json.get_mut("fencing_token") {

@@ -300,7 +300,7 @@ async fn c4_a_lock_set_outlasts_a_maintenance_hold_and_leaves_its_other_lock_fre
             // After the hold, the set gives way to a session that holds one of its locks and waits behind it for the other.
             let session = case.admin.session(Duration::from_millis(LONG_MS)).start().await?;
             let claim = json!({ "session": session.id(), "wait_ms": 1, "keep_waiting": true });
-            for lock in [case.name, &other] {
+            for lock in [case.name, &other.replace('/', "%2F")] {
                 case.api(Method::PUT, &format!("locks/{lock}/claims/rival"), claim.clone()).await?;
             }
             let lift = json!({ "fencing_token": hold["token"], "reason": "done" });

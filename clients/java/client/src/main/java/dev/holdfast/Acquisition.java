@@ -219,8 +219,9 @@ final class Acquisition {
                 return;
             }
             if (failure.is(Failure.WAIT_TIMEOUT, Failure.CLAIM_ENDED) && !(claim.ownsLease && target.isSet())) {
-                // The id has been used up, so no delayed attempt can be granted.
-                claim.mayExist = false;
+                // The id has been used up, so no delayed attempt can be granted. Only a forced claim still
+                // needs its release.
+                claim.mayExist = failure.isForced();
             }
         }
         if (failure.is(Failure.CLAIM_ENDED)

@@ -97,7 +97,7 @@ final class Claim {
         return loss.occur(reason);
     }
 
-    /** Records that the cluster no longer has the grant. */
+    /** Records that the cluster no longer has the grant, and releases it: a forced lock stays closed until its holder knows. */
     void revoke() {
         checkTime();
         lose(LossReason.REVOKED);
@@ -105,6 +105,7 @@ final class Claim {
         if (ownsLease) {
             lease.end(LossReason.REVOKED);
         }
+        lease.locks.release(this);
     }
 
     /** Ends it locally. A session that exists only for it is no longer renewed, so it ends even if its deletion fails. */

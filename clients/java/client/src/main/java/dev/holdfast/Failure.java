@@ -83,6 +83,11 @@ record Failure(String code, int status, String message, Applied applied, Kind ki
         return is("session-not-found", "session-expired");
     }
 
+    /** Returns whether it says that an administrator has ended a claim or a session. */
+    boolean isForced() {
+        return "forced".equals(problem.get("reason").text());
+    }
+
     /** Returns whether the same call may succeed later. */
     boolean isTransient() {
         return kind == Kind.OUTAGE || problem.get("retryable").isTrue();

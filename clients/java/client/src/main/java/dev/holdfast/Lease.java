@@ -87,7 +87,11 @@ final class Lease {
             renewed(outcome.response().sentAt(), outcome.response().json());
         } else if (outcome.failure().isSessionGone()) {
             checkTime();
+            List<Claim> granted = claims.stream().filter(Claim::isGranted).toList();
             end(LossReason.SESSION_ENDED);
+            if (outcome.failure().isForced()) {
+                granted.forEach(Claim::revoke);
+            }
         }
     }
 

@@ -45,7 +45,7 @@ public final class HoldfastServer {
 
     /**
      * Takes a lock away from its holders. Their guarded writes fail at once, and they learn of the loss at their next keepalive,
-     * within a fifth of the TTL.
+     * within a fifth of the TTL. Only then can another client get the lock.
      *
      * @throws IllegalStateException if the lock has no holder
      */
