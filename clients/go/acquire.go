@@ -7,7 +7,10 @@ import (
 	"time"
 )
 
-const cleanUpTimeout = 5 * time.Second
+const (
+	cleanUpTimeout = 5 * time.Second
+	longWait       = 10 * time.Second
+)
 
 // acquisition is a request for a lock, a lock set or the leadership of an election.
 type acquisition struct {
@@ -132,6 +135,9 @@ func (a acquisition) hold(caller context.Context, c *claim) error {
 	defer cancel(nil)
 	defer context.AfterFunc(session, func() { cancel(context.Cause(session)) })()
 	defer time.AfterFunc(time.Second, func() { a.warnIfNested(caller, c.want) }).Stop()
+	if !c.ownsSession {
+		defer time.AfterFunc(longWait, func() { a.warnIfUnchecked(c.want) }).Stop()
+	}
 
 	startedAt := a.now()
 	if err := a.awaitGrant(ctx, c); err != nil {

@@ -67,17 +67,16 @@ func (w *want) owns(other *want) bool {
 	return other.held && slices.Contains(w.cancelledBy, other)
 }
 
-// holding returns the field "holding" of a wait, or nil if it would be too long. That names the locks of the
-// caller, and those of the goroutines behind it. It also names the locks in its way: the server then does not queue
-// the wait, so that their holders can pass it.
-func (ws *wants) holding(w *want) []string {
+// holding returns the field "holding" of a wait. It names the locks in its way: the server then does not queue the wait,
+// so that their holders can pass it. It also names those of the caller, and for a probe those of the goroutines behind it.
+func (ws *wants) holding(w *want, isProbe bool) []string {
 	ws.mutex.Lock()
 	defer ws.mutex.Unlock()
 	var holders, waiters []*want
 	for _, other := range ws.all {
 		if other.session == w.session && other.held {
 			holders = append(holders, other)
-		} else if other.session == w.session && other.waits() {
+		} else if other == w || isProbe && other.session == w.session && other.waits() {
 			waiters = append(waiters, other)
 		}
 	}
@@ -100,16 +99,16 @@ func (ws *wants) holding(w *want) []string {
 			}
 		}
 	}
-	ids := []string{}
+	inTheWay, others := []string{}, []string{}
 	for _, holder := range holders {
-		if kept[holder] || holder.locks.overlaps(w.locks) {
-			ids = append(ids, holder.id)
+		if holder.locks.overlaps(w.locks) {
+			inTheWay = append(inTheWay, holder.id)
+		} else if kept[holder] {
+			others = append(others, holder.id)
 		}
 	}
-	if len(ids) > holdingMax {
-		return nil
-	}
-	return ids
+	ids := append(inTheWay, others...)
+	return ids[:min(len(ids), holdingMax)]
 }
 
 // isNested reports whether w is certain to conflict with locks whose end cancels its wait.
@@ -136,17 +135,32 @@ func (t *transport) warnIfNested(ctx context.Context, w *want) {
 	var suspects []*want
 	t.wants.update(func() {
 		for _, outer := range t.wants.all {
-			if !w.held && outer.held && (outer.locks.overlaps(w.locks) || outer.locks.overlaps(w.cycle)) {
+			if !w.held && outer.held && outer.locks.overlaps(w.locks) {
 				suspects = append(suspects, outer)
 			}
 		}
 	})
 	for _, outer := range suspects {
-		// To want the same lock as another user of the session is ordinary. A cycle through a different one is not.
-		if ctx.Value(outer) != nil || outer.session == w.session && !outer.locks.overlaps(w.locks) {
+		if ctx.Value(outer) != nil {
 			t.warnAlways("this wait may be nested in the lock that it waits for", "waits_at", w.place, "acquired_at", outer.place)
 			return
 		}
+	}
+}
+
+// warnIfUnchecked logs a long wait that may depend on a lock which the check for deadlocks takes for another's.
+func (t *transport) warnIfUnchecked(w *want) {
+	var suspect *want
+	t.wants.update(func() {
+		for _, outer := range t.wants.all[:slices.Index(t.wants.all, w)+1] {
+			if !w.held && outer.held && outer.session == w.session && !outer.locks.overlaps(w.locks) && !w.owns(outer) {
+				suspect = outer
+			}
+		}
+	})
+	if suspect != nil && !w.session.hasWarned.Swap(true) {
+		t.warnAlways("if this wait is nested in the other lock, pass that lock's context: it may be an unreported deadlock",
+			"waits_at", w.place, "acquired_at", suspect.place)
 	}
 }
 

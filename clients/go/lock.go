@@ -116,6 +116,7 @@ type claim struct {
 	path        string
 	ownsSession bool
 	mayExist    bool // whether a request may have created it on the server
+	mayProbe    bool // whether the next call of its wait may name the claims of other goroutines
 	entries     []listedClaim
 	clusterID   string // of the response that granted it
 	forgetGrant func()

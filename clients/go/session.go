@@ -19,27 +19,26 @@ type SessionOptions struct {
 	Name string
 	// LockDelay is how long a lock stays unavailable after the session loses it other than by a release.
 	LockDelay time.Duration
-	// Independent declares that each goroutine of the session keeps its own locks, and never waits for another while it
-	// holds one. The check for deadlocks then tells them apart, by the contexts that they pass: see [InSession].
+	// Independent has no effect: the check for deadlocks always tells the goroutines of a session apart. See [InSession].
 	Independent bool
 }
 
 // Session owns locks and ephemeral keys. It is renewed in the background every fifth of its TTL, until it
 // is closed or lost.
 type Session struct {
-	transport   *transport
-	id          string
-	settings    map[string]any         // the body that creates it
-	createdBy   atomic.Pointer[string] // the id of its cluster, once a response has shown that it exists
-	ttl         time.Duration
-	lockDelay   time.Duration
-	independent bool
-	lease       *lease
-	ctx         context.Context // ends before the lease while the session is closing
-	claims      sync.Map        // the set of each *claim that has not ended
-	deleted     atomic.Bool     // by any of the calls that close it
-	mayExist    atomic.Bool     // whether a request may have created it
-	wasForced   atomic.Bool     // whether an administrator has ended it
+	transport *transport
+	id        string
+	settings  map[string]any         // the body that creates it
+	createdBy atomic.Pointer[string] // the id of its cluster, once a response has shown that it exists
+	ttl       time.Duration
+	lockDelay time.Duration
+	lease     *lease
+	ctx       context.Context // ends before the lease while the session is closing
+	claims    sync.Map        // the set of each *claim that has not ended
+	deleted   atomic.Bool     // by any of the calls that close it
+	mayExist  atomic.Bool     // whether a request may have created it
+	hasWarned atomic.Bool     // of a wait that may be an unreported deadlock
+	wasForced atomic.Bool     // whether an administrator has ended it
 }
 
 // NewSession creates a session. ctx limits only this call.
@@ -62,7 +61,7 @@ func (c *Client) NewSession(ctx context.Context, options SessionOptions) (*Sessi
 
 // describeSession returns a session that the server does not have yet.
 func (c *Client) describeSession(options SessionOptions) *Session {
-	s := &Session{transport: c.transport, id: randomID(), lockDelay: options.LockDelay, independent: options.Independent}
+	s := &Session{transport: c.transport, id: randomID(), lockDelay: options.LockDelay}
 	s.ttl = cmp.Or(options.TTL, 15*time.Second).Truncate(time.Millisecond)
 	s.settings = map[string]any{
 		"ttl_ms":        s.ttl.Milliseconds(),

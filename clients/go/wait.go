@@ -56,10 +56,17 @@ func (a acquisition) request(c *claim) request {
 			r.waitEnd = now.Add(min(longest, firstWaitMax))
 		}
 		fields["keep_waiting"] = !isLast
-		if c.session.independent {
-			if ids := a.wants.holding(c.want); ids != nil {
-				fields["holding"] = ids
+		if !c.ownsSession {
+			ids := a.wants.holding(c.want, false)
+			// Goroutines behind this wait can give up at any time, so their claims are named only for an instant.
+			all := ids
+			if c.mayProbe && !isLast {
+				all = a.wants.holding(c.want, true)
 			}
+			if c.mayProbe = len(all) <= len(ids); !c.mayProbe {
+				ids, r.waitEnd = all, now.Add(time.Millisecond)
+			}
+			fields["holding"] = ids
 		}
 	}
 	if a.label != "" {

@@ -25,7 +25,6 @@ class Command:
     also: list[str] | None = None
     shared: bool = False
     forever: bool = False
-    independent: bool = False
     ttl_ms: int = 0
     wait_ms: int = 0
     min_hold_ms: int = 0
@@ -92,8 +91,7 @@ class Driver:
         self.live = None
 
     def session(self, command):
-        lock_delay = command.lock_delay_ms / 1000
-        return self.client.session(command.ttl_ms / 1000, lock_delay=lock_delay, independent=command.independent)
+        return self.client.session(command.ttl_ms / 1000, lock_delay=command.lock_delay_ms / 1000)
 
     def claim(self, command):
         options = {"wait": math.inf if command.forever else command.wait_ms / 1000}

@@ -100,6 +100,9 @@ def test_a_task_that_the_block_awaits_gets_a_warning_and_waits_until_its_limit(n
 
 
 def test_a_deadlock_through_a_task_that_the_block_awaits_gets_a_warning(node, http, caplog, name):
+    def has_warned():
+        return any("/inner" in it and "unreported deadlock" in it for it in caplog.messages)
+
     async def run():
         async with holdfast.AsyncClient(node) as client, client.session() as ours, client.session() as theirs:
             rival = await client.lock(f"{name}/inner", session=theirs).acquire()
@@ -107,7 +110,7 @@ def test_a_deadlock_through_a_task_that_the_block_awaits_gets_a_warning(node, ht
                 waiting = asyncio.create_task(client.lock(name, session=theirs).acquire())
                 await asyncio.to_thread(eventually, lambda: view(http, name)["queue"])
                 inner = asyncio.create_task(client.lock(f"{name}/inner", session=ours).acquire())
-                await asyncio.to_thread(eventually, lambda: any("/inner" in it for it in warnings(caplog)))
+                await asyncio.to_thread(eventually, has_warned)
             await waiting
             await rival.release()
             assert (await inner).held

@@ -70,19 +70,22 @@ def test_only_the_user_that_a_writer_waits_for_may_pass_it(threads, fake, forwar
 
 @pytest.mark.parametrize("has_bystander", [False, True])
 def test_a_deadlock_of_two_sessions_is_reported(threads, client, fake, forward, connect, http, name, has_bystander):
+    def rival():
+        with client.lock(f"{name}-b", session=theirs):
+            client.lock(f"{name}-a", session=theirs).acquire()
+
     proxy = fake(forward)
     ours = connect(proxy.url)
-    with ours.session() as session, client.session() as theirs, ExitStack() as stack:
+    with ours.session(independent=True) as session, client.session() as theirs, ExitStack() as stack:
         stack.enter_context(ours.lock(f"{name}-a", session=session))
-        client.lock(f"{name}-b", session=theirs).acquire()
-        threads.submit(client.lock(f"{name}-a", session=theirs).acquire)
+        threads.submit(rival)
         eventually(lambda: view(http, f"{name}-a")["queue"])
         if has_bystander:
             threads.submit(ours.lock(f"{name}-b", session=session).acquire)
             eventually(lambda: claims(proxy, f"{name}-b"))
         with pytest.raises(holdfast.ProblemError, match="would-deadlock") as caught:
             ours.lock(f"{name}-b", session=session, wait=TIMEOUT).acquire()
-    assert len(caught.value.problem["stuck"]) == 2
+    assert len(caught.value.problem["stuck"]) == (3 if has_bystander else 2)
 
 
 @pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")

@@ -115,7 +115,6 @@ export class Client implements AsyncDisposable {
     checkOptions(options, { signal: "signal", ttlMs: "count", lockDelayMs: "count", independent: "boolean" });
     const wanted = { ttlMs: options.ttlMs ?? DEFAULT_TTL_MS, lockDelayMs: options.lockDelayMs ?? 0, isSole: false };
     const lease = await openLease(this.#locks, wanted, { signals: [options.signal, this.#closing.signal] });
-    lease.queue.isIndependent = options.independent ?? false;
     return new SessionHandle(this.#locks, lease);
   }
 

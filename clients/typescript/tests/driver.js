@@ -117,7 +117,6 @@ const commands = {
     const session = await client.session({
       ttlMs: command.ttl_ms,
       lockDelayMs: command.lock_delay_ms,
-      independent: command.independent,
     });
     sessions.set(command.session, session);
     return { id: session.id };

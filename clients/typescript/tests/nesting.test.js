@@ -79,13 +79,13 @@ test("of two users that wait for each other, one gets the error", async (t) => {
 test("independent users of two sessions wait through a cycle, with a warning if it lasts", async (t) => {
   const client = node.client(t);
   const rival = node.client(t);
-  const [session, rivals] = [await client.session(), await rival.session()];
+  const [session, rivals] = [await client.session({ independent: true }), await rival.session()];
   const [mine, theirs] = [await client.lock("x", { session }), await rival.lock("y", { session: rivals })];
   const theirWait = rival.withLock("x", { session: rivals }, () => undefined);
   await eventually(async () => (await node.api("locks/x")).queue.length === 1);
   const myWait = client.withLock("y", { session }, () => undefined);
   await Promise.race([myWait, eventually(() => client.warnings.length > 0)]);
-  assert.match(client.warnings.join(), /waits in a cycle of sessions: the lock "y"/);
+  assert.match(client.warnings.join(), /nesting\.test\.js.*: the lock "y".*unreported deadlock/);
   await Promise.all([mine.release(), theirs.release(), theirWait, myWait]);
 });
 

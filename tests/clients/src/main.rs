@@ -37,7 +37,6 @@ struct DriverCommand {
     also: Vec<String>,
     session: Option<String>,
     lock_delay_ms: u64,
-    independent: bool,
     shared: bool,
     min_hold_ms: u64,
     max_hold_ms: u64,
@@ -127,7 +126,6 @@ impl RustDriver {
         Ok(match command.op.as_str() {
             "session" => {
                 let builder = self.client.session(Duration::from_millis(command.ttl_ms));
-                let builder = if command.independent { builder.independent() } else { builder };
                 let session =
                     builder.lock_delay(Duration::from_millis(command.lock_delay_ms)).start().await?;
                 let result = json!({ "id": session.id() });

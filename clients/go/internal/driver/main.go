@@ -29,7 +29,6 @@ type command struct {
 	Token, Seed          uint64
 	Rounds               int
 	Shared, Forever      bool
-	Independent          bool
 	Also, Prefixes       []string
 	Release              string
 	Cache, Reject        string
@@ -126,7 +125,7 @@ func (d *driver) execute(ctx context.Context, c command) (object, error) {
 	}
 	switch c.Op {
 	case "session":
-		session, err := d.client.NewSession(ctx, holdfast.SessionOptions{TTL: c.TTL.duration(), LockDelay: c.LockDelay.duration(), Independent: c.Independent})
+		session, err := d.client.NewSession(ctx, holdfast.SessionOptions{TTL: c.TTL.duration(), LockDelay: c.LockDelay.duration()})
 		if err != nil {
 			return nil, err
 		}

@@ -152,10 +152,9 @@ class AsyncClient:
     ) -> AsyncSession:
         """Returns a session to acquire. A lock that it loses cannot be granted again for `lock_delay` seconds.
 
-        `independent` declares that each of its threads or tasks keeps its own locks, and never waits for another while
-        it holds one. The check for deadlocks then tells them apart.
+        `independent` has no effect: the check for deadlocks always tells the threads and tasks of a session apart.
         """
-        return AsyncSession(SessionHolder(self._transport, ttl, name, lock_delay, independent))
+        return AsyncSession(SessionHolder(self._transport, ttl, name, lock_delay))
 
     def lock(self, name: str, *, shared: bool = False, **options: Unpack[LockOptions]) -> AsyncLock:
         """Returns an exclusive or shared lock to acquire."""

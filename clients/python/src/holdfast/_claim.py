@@ -37,6 +37,7 @@ _WAIT_MAX = 5.0
 _FIRST_WAIT_MAX = 1.0
 """The longest wait of the first of several calls, so that a frozen node does not delay a free lock for long."""
 _WAIT_MIN = 0.001
+_LONG_WAIT = 10.0
 _SESSION_ENDED = ("session-expired", "session-not-found")
 _TIMED_OUT = {"code": "wait-timeout", "status": 408, "applied": "no", "detail": "the lock was not acquired in time"}
 _HELD = {"code": "lock-held", "status": 409, "applied": "no", "retryable": True}
@@ -87,6 +88,7 @@ class ClaimHolder(Holder):
         self._collection = transport.path(*segments)
         self.session_id = ""
         self._cluster_id = ""
+        self._may_probe = False
         self.tokens: dict[str, int] = {}
         self.initial_value: str | bytes | None = None
 
@@ -175,9 +177,15 @@ class ClaimHolder(Holder):
         pool = self.transport.pool
         # Only a claim with `ttl_ms` has a session whose keepalives are about nothing but its own grant.
         place = Place(pool.lines, (self._kind, self._name) if self._has_implicit_session and self._wait else self)
+        warning = None
+        if self.session:
+            loop = asyncio.get_running_loop()
+            warning = loop.call_later(_LONG_WAIT, self.session.warn_if_unchecked, want, self.description)
         try:
             lease = await self._wait_for_grant(want, place)
         finally:
+            if warning:
+                warning.cancel()
             place.leave()
         want.is_held = True
         want.settled.set()
@@ -286,8 +294,12 @@ class ClaimHolder(Holder):
         session = self.session or self._own_session
         owner = {"session": session.id} if session else {"ttl_ms": millis(self._ttl)}
         body = self._fields | owner | {"keep_waiting": not is_last}
-        if self.session and self._wait and (holding := self.session.holding(want)) is not None:
-            body["holding"] = holding
+        if self.session and self._wait:
+            own = self.session.holding(want, is_probe=False)
+            # Users behind this wait can give up at any time, so their claims are named only for an instant.
+            body["holding"] = self.session.holding(want, is_probe=True) if self._may_probe and not is_last else own
+            self._may_probe = body["holding"] == own
+            wait_max = wait_max if self._may_probe else _WAIT_MIN
         call = Call("PUT", self._path, "id", body=body, wait=min(left, wait_max), hedge=OVERDUE)
         reply = await self._send_creation(call)
         if is_last and reply.response.status_code == 202:

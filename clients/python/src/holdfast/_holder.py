@@ -9,6 +9,7 @@ import asyncio
 import secrets
 from abc import ABC, abstractmethod
 from collections.abc import Iterable
+from itertools import takewhile
 
 from . import _clock
 from ._caller import Caller
@@ -205,19 +206,12 @@ class Holder(ABC):
 
 
 class SessionHolder(Holder):
-    def __init__(
-        self,
-        transport: Transport,
-        ttl: float,
-        name: str | None = None,
-        lock_delay: float = 0,
-        independent: bool = False,
-    ) -> None:
+    def __init__(self, transport: Transport, ttl: float, name: str | None = None, lock_delay: float = 0) -> None:
         super().__init__(transport, "the session")
         self.lock_delay = lock_delay
         self.claims: dict[Holder, Want] = {}
         """The claims that have not finished, in the order of their calls."""
-        self._is_independent = independent
+        self._has_warned = False
         self._path = path("sessions", self.id)
         self._body = {
             "ttl_ms": millis(ttl),
@@ -234,16 +228,23 @@ class SessionHolder(Holder):
         if ended := self.claims.pop(claim, None):
             self.wake(ended)
 
-    def holding(self, want: Want) -> list[str] | None:
-        """Returns the field `holding` of a wait, or None if the wait keeps all claims.
+    def holding(self, want: Want, *, is_probe: bool) -> list[str]:
+        """Returns the field `holding` of a wait: the locks in its way, its caller's, and for a probe those behind it.
 
-        It also names the locks in the wait's way. The server then does not queue it, so that their holders can pass.
+        The server does not queue a wait behind the locks that it names, so that their holders can pass it.
         """
-        if not self._is_independent:
-            return None
-        kept = want.kept(list(self.claims.values()))
-        ids = [claim.id for claim, it in self.claims.items() if it in kept or (it.is_held and it.overlaps(want))]
-        return ids if len(ids) <= _HOLDING_MAX else None
+        held = {it: claim.id for claim, it in self.claims.items() if it.is_held}
+        kept = want.kept(list(self.claims.values())) if is_probe else set()
+        named = [*filter(want.overlaps, held), *filter(want.owns, held), *(it for it in held if it in kept)]
+        return [held[it] for it in dict.fromkeys(named)][:_HOLDING_MAX]
+
+    def warn_if_unchecked(self, want: Want, description: str) -> None:
+        """Warns once of a long wait that may depend on a lock which the check for deadlocks takes for another's."""
+        earlier = takewhile(lambda it: it is not want, () if self._has_warned else self.claims.values())
+        if holder := next((it for it in earlier if it.is_held and not (want.overlaps(it) or want.owns(it))), None):
+            self._has_warned = True
+            message = "the wait for %s at %s goes on; if the hold at %s depends on it, it may be an unreported deadlock"
+            log.warning(message, description, want.caller.place, holder.caller.place)
 
     def wake(self, changed: Want) -> None:
         for want in self.claims.values():

@@ -7,10 +7,7 @@ export interface SessionOptions extends CallOptions {
   ttlMs?: number | undefined;
   /** The time for which a lock stays closed after this session has lost it. Default: 0. */
   lockDelayMs?: number | undefined;
-  /**
-   * Declares that each task of the session keeps its own locks, and passes their signal to every wait on which they
-   * depend. The check for deadlocks then tells the tasks apart. Default: false.
-   */
+  /** Has no effect: the check for deadlocks always tells the tasks of a session apart, by the signals that they pass. */
   independent?: boolean | undefined;
 }
 

@@ -14,7 +14,7 @@ import { pauseUntil, type Signals, throwIfAborted } from "../signals.js";
 import type { CallSite, Claim } from "./claim.js";
 import type { LockContext } from "./context.js";
 import { DEFAULT_TTL_MS, type Lease } from "./lease.js";
-import { type OwnLocks, ownLocks, placeOf, warnIfNested } from "./nesting.js";
+import { type OwnLocks, ownLocks, placeOf, warnIfNested, warnIfUnchecked } from "./nesting.js";
 import { outlastOutage } from "./outage.js";
 import type { Waiter } from "./queue.js";
 import { type ClaimPlan, ClaimRequest } from "./request.js";
@@ -113,7 +113,7 @@ async function inSharedSession(context: LockContext, plan: ClaimPlan, lease: Lea
   const signals: Signals = [plan.caller.signal, context.closing, lease.signal];
   const waiter: Waiter = { target: plan.target, own, canWait: plan.waitUntil !== undefined, stuckOn: [] };
   const sharing: ClaimPlan["sharing"] = {
-    holding: () => queue.holding(waiter),
+    holding: (call) => queue.holding(waiter, call),
     async waitOut(error) {
       throwUnlessOthersCycle(error, lease, waiter);
       await pauseUntil(Math.min(now() + DEADLOCK_RETRY_MS, plan.waitUntil ?? 0), signals);
@@ -123,6 +123,7 @@ async function inSharedSession(context: LockContext, plan: ClaimPlan, lease: Lea
     },
   };
   let rejections = 0;
+  const cancelWarning = warnIfUnchecked(context, lease, plan, own);
   queue.join(waiter);
   try {
     for (;;) {
@@ -158,6 +159,7 @@ async function inSharedSession(context: LockContext, plan: ClaimPlan, lease: Lea
       await queue.sleep(waiter, Math.min(now() + retryMs, plan.waitUntil ?? 0), signals);
     }
   } finally {
+    cancelWarning();
     queue.leave(waiter);
   }
 }

@@ -37,6 +37,8 @@ export class Lease {
   readonly queue = new SessionQueue();
   /** Aborts when it ends or begins to close. While it closes, it is still renewed. */
   readonly signal: AbortSignal;
+  /** Whether a wait has warned that it may be an unreported deadlock. */
+  hasWarned = false;
   readonly #controller = new AbortController();
   #renewedAt: number;
   #hasEnded = false;

@@ -8,9 +8,12 @@
 import { at, BACKGROUND, type Cancel, now } from "../clock.js";
 import { type Caller, type CallSite, type Claim, claimsBehind } from "./claim.js";
 import type { LockContext } from "./context.js";
+import type { Lease } from "./lease.js";
+import type { ClaimPlan } from "./request.js";
 import { blockers, describeTarget, type Target } from "./target.js";
 
 const WARNING_DELAY_MS = 1_000;
+const LONG_WAIT_MS = 10_000;
 /** The default of ten frames would seldom reach the enclosing block. */
 const STACK_FRAMES = 200;
 const ID_IN_FRAME_NAME = /(?<=holdfastBlock_)[\w-]+/g;
@@ -84,4 +87,23 @@ export function warnIfNested(context: LockContext, target: Target, caller: Calle
     context.warnOnce(places, `${describeTarget(holder.target)}. ${advice}`);
   }
   return at(startedAt + WARNING_DELAY_MS, check, BACKGROUND);
+}
+
+/** Warns of a long wait that may depend on a lock which the check for deadlocks takes for another caller's. */
+export function warnIfUnchecked(context: LockContext, lease: Lease, plan: ClaimPlan, own: OwnLocks): Cancel {
+  const startedAt = now();
+  function check(): void {
+    const inTheWay = new Set(context.held.sharing(plan.target));
+    const isUnnamed = (claim: Claim): boolean => !inTheWay.has(claim) && !own.isLikely(claim);
+    const holder = lease.hasWarned
+      ? undefined
+      : [...lease.claims].find((claim) => claim.grantedAt <= startedAt && isUnnamed(claim));
+    if (holder !== undefined) {
+      lease.hasWarned = true;
+      const places = `the call ${placeOf(plan.caller)} still waits, beside a lock acquired ${placeOf(holder.caller)}`;
+      const advice = "If that holder awaits this call, pass its signal: this may be an unreported deadlock.";
+      context.warnOnce(places, `${describeTarget(plan.target)}. ${advice}`);
+    }
+  }
+  return at(startedAt + LONG_WAIT_MS, check, BACKGROUND);
 }

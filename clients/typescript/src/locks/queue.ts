@@ -28,7 +28,6 @@ export class SessionQueue {
   readonly #holders = new WeakMap<Claim, Set<Waiter>>();
   readonly #sleeping = new Map<Waiter, AbortController>();
   #isSweepDue = false;
-  isIndependent = false;
 
   join(waiter: Waiter): void {
     this.#waiters.add(waiter);
@@ -55,14 +54,11 @@ export class SessionQueue {
   }
 
   /**
-   * Returns the field `holding` of a wait, unless it keeps all claims. That names the claims of the caller and of the
-   * waiters behind it. It also names the claims on the same locks: the server then does not queue the wait behind them,
-   * so that their holders can pass it.
+   * Returns the field `holding` of a wait. It names the claims on the same locks: the server then does not queue the wait
+   * behind them, so that their holders can pass it. It also names those of the caller, and for a probe those of the
+   * waiters behind it.
    */
-  holding(waiter: Waiter): string[] | undefined {
-    if (!this.isIndependent) {
-      return undefined;
-    }
+  holding(waiter: Waiter, { isProbe }: { isProbe: boolean }): string[] {
     const named = new Set(this.#claims.sharing(waiter.target));
     // The loop also visits the waiters that it adds.
     const dependents = new Set(this.#claimsById.size === 0 ? [] : [waiter]);
@@ -72,13 +68,13 @@ export class SessionQueue {
       const held = ids.flatMap((id) => this.#claimsById.get(id) ?? []);
       held.forEach((claim) => named.add(claim));
       for (const part of [target, ...held.map((claim) => claim.target)].flatMap((closed) => closed.parts)) {
-        if (!visited.has(keyOf(part))) {
+        if (isProbe && !visited.has(keyOf(part))) {
           visited.add(keyOf(part));
           [...this.#waiters.on(part)].filter((other) => other.canWait).forEach((other) => dependents.add(other));
         }
       }
     }
-    return named.size > HOLDING_MAX ? undefined : Array.from(named, (claim) => claim.terms.id);
+    return Array.from(named, (claim) => claim.terms.id).slice(0, HOLDING_MAX);
   }
 
   /** Waits until it may be the waiter's turn. */

@@ -41,7 +41,7 @@ export interface ClaimPlan {
   /** Present in the program's session, which other callers may use too. */
   sharing?: {
     /** Returns the field `holding` for the next call of a wait. */
-    holding(): string[] | undefined;
+    holding(call: { isProbe: boolean }): string[];
     /** Returns after a pause if a `would-deadlock` is for another caller, and else throws it. */
     waitOut(error: unknown): Promise<void>;
   };
@@ -57,6 +57,7 @@ export class ClaimRequest {
   readonly #id = randomUUID();
   readonly #path: string;
   #mayExist = false;
+  #mayProbe = false;
   /** The cluster of the last response, which in the end is the grant. */
   #cluster: string | undefined;
   /** Renews the session that the claim has created, once the claim has been queued without an open request. */
@@ -163,8 +164,12 @@ export class ClaimRequest {
     const longestMs = staysOpen ? Math.min(CALL_WAIT_MS, this.#plan.ttlMs / 3) : 0;
     const isLast = waitUntil <= now() + longestMs;
     const waitMs = this.#mayExist ? longestMs : Math.min(longestMs, FIRST_WAIT_MS);
-    const endsAt = isLast ? waitUntil : now() + waitMs;
-    const holding = this.#plan.sharing?.holding();
+    const { sharing } = this.#plan;
+    const own = sharing?.holding({ isProbe: false });
+    // Callers behind this wait can give up at any time, so their claims are named only for an instant.
+    const holding = this.#mayProbe && staysOpen && !isLast ? sharing?.holding({ isProbe: true }) : own;
+    this.#mayProbe = holding?.length === own?.length;
+    const endsAt = isLast ? waitUntil : now() + (this.#mayProbe ? waitMs : 0);
     // The wait is never 0, because such a request neither renews the session nor ends the claim.
     const fields = (): object => ({
       holding,

@@ -4,11 +4,14 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use holdfast_api::client::{LockGuard, Session};
+use holdfast_tests::harness::{Polled, poll};
 use reqwest::Method;
 use serde_json::{Value, json};
 
 use super::case::{ContractCase, during};
-use super::{Action, CLAIMS, LONG_MS, TTL_MS, TappedRequest, for_each, for_each_client, paths};
+use super::{
+    Action, CLAIMS, EVENT_TIMEOUT, LONG_MS, TTL_MS, TappedRequest, for_each, for_each_client, paths,
+};
 use crate::clients::journal::check_no_overlap;
 
 #[tokio::test]
@@ -61,7 +64,7 @@ async fn c13_an_acquire_is_not_sent_behind_a_wait_of_its_session() -> Result<()>
 
 #[tokio::test]
 #[ignore = "needs an outside program: make test-ecosystem"]
-async fn c13_a_cycle_through_the_lock_of_another_user_is_waited_out() -> Result<()> {
+async fn c13_a_cycle_through_the_lock_of_another_user_is_only_a_warning() -> Result<()> {
     for_each_client(async |case| {
         // The rival holds the client's lock, and waits for that of the worker.
         let of_worker = case.below("worker");
@@ -77,7 +80,14 @@ async fn c13_a_cycle_through_the_lock_of_another_user_is_waited_out() -> Result<
         case.api(Method::PUT, &claim, wait).await?;
 
         let end_cycle = async {
-            case.tap.wait_for("retries after would-deadlock", 3, CLAIMS, |it| it.status == Some(409)).await?;
+            case.wait_for_queue(1).await?;
+            if case.name != "rust" {
+                poll("a warning", EVENT_TIMEOUT, async || match case.driver.file("warnings") {
+                    warnings if warnings.contains("unreported deadlock") => Polled::Ready(()),
+                    warnings => Polled::NotYet(warnings),
+                })
+                .await?;
+            }
             Ok(rival.release().await?)
         };
         let (granted, ()) =
@@ -89,12 +99,12 @@ async fn c13_a_cycle_through_the_lock_of_another_user_is_waited_out() -> Result<
 
 #[tokio::test]
 #[ignore = "needs an outside program: make test-ecosystem"]
-async fn c13_an_independent_wait_does_not_keep_the_lock_of_another_user() -> Result<()> {
+async fn c13_a_wait_does_not_keep_the_lock_of_another_user() -> Result<()> {
     for_each_client(async |case| {
         let of_worker = case.below("worker");
         let rivals_session = case.admin.session(Duration::from_millis(LONG_MS)).start().await?;
         let rival = Box::pin(case.rival().session(&rivals_session).acquire()).await?;
-        start_independent_session(case).await?;
+        case.session(LONG_MS, 0).await?;
         let work =
             json!({ "worker": "w", "lock": of_worker, "session": "s", "rounds": 1, "work_ms": LONG_MS });
         case.call("work", work).await?;
@@ -117,22 +127,42 @@ async fn c13_an_independent_wait_does_not_keep_the_lock_of_another_user() -> Res
 
 #[tokio::test]
 #[ignore = "needs an outside program: make test-ecosystem"]
-async fn c13_the_first_waiter_names_the_locks_of_those_behind_it() -> Result<()> {
+async fn c13_the_first_waiter_names_the_locks_of_those_behind_it_only_for_an_instant() -> Result<()> {
     for_each_client(async |case| {
-        let (rivals_session, rival) = queue_two_workers(case).await?;
-        let close_cycle = async {
-            let names_one =
-                |it: &TappedRequest| it.body()["holding"].as_array().is_some_and(|ids| ids.len() == 1);
-            case.tap
-                .wait_for("a call that names the outer lock", 1, CLAIMS, |it| {
-                    names_one(it) && it.has_succeeded()
-                })
-                .await?;
-            let response = wait_for_outer(case, &rivals_session).await?;
-            ensure!(response["code"] == "would-deadlock", "{response}");
+        let (_rivals_session, rival) = queue_two_workers(case).await?;
+        let names_one =
+            |it: &TappedRequest| it.body()["holding"].as_array().is_some_and(|ids| ids.len() == 1);
+        let watch_calls = async {
+            case.tap.wait_for("a probe", 1, CLAIMS, |it| names_one(it) && it.has_succeeded()).await?;
+            let since_probe = || case.tap.requests(CLAIMS).into_iter().skip_while(|it| !names_one(it));
+            let next = poll("the next call", EVENT_TIMEOUT, async || {
+                since_probe().find(|it| !names_one(it)).map_or(Polled::NotYet(String::new()), Polled::Ready)
+            })
+            .await?;
+            ensure!(next.body()["holding"] == json!([]), "{next:?}");
+            ensure!(since_probe().filter(names_one).all(|it| it.body()["wait_ms"] == 1), "a probe waits");
             Ok(rival.release().await?)
         };
-        during(case.call("nest", nest_behind_workers(case)), close_cycle).await.map(drop)
+        during(case.call("nest", nest_behind_workers(case)), watch_calls).await.map(drop)
+    })
+    .await
+}
+
+#[tokio::test]
+#[ignore = "needs an outside program: make test-ecosystem"]
+async fn c13_a_wait_names_at_most_64_claims() -> Result<()> {
+    for_each_client(async |case| {
+        let _rival = case.take_over().await?;
+        case.session(LONG_MS, 0).await?;
+        for number in 0..70 {
+            case.call("lock", json!({ "session": "s", "lock": case.below(number) })).await?;
+        }
+        case.tap.reset();
+        case.expect_error("lock", json!({ "session": "s", "wait_ms": 500 }), "wait-timeout").await?;
+        // Without the field, the wait would keep all claims of the session.
+        let named = case.tap.wait_request(CLAIMS).await?.body()["holding"].as_array().map(Vec::len);
+        ensure!(named.is_some_and(|count| count <= 64), "it has named {named:?} claims");
+        Ok(())
     })
     .await
 }
@@ -165,15 +195,11 @@ async fn c13_a_wait_behind_other_users_is_refused_if_it_closes_a_cycle() -> Resu
     .await
 }
 
-async fn start_independent_session(case: &ContractCase) -> Result<Value> {
-    case.driver.call(json!({ "op": "session", "session": "s", "ttl_ms": LONG_MS, "independent": true })).await
-}
-
 /// Lets two workers of the session `s` wait for the client's lock, and returns the session and the guard of its holder.
 async fn queue_two_workers(case: &ContractCase) -> Result<(Session, LockGuard)> {
     let rivals_session = case.admin.session(Duration::from_millis(LONG_MS)).start().await?;
     let rival = Box::pin(case.rival().session(&rivals_session).acquire()).await?;
-    start_independent_session(case).await?;
+    case.session(LONG_MS, 0).await?;
     for worker in ["a", "b"] {
         case.call("work", json!({ "worker": worker, "session": "s", "rounds": 1, "wait_ms": LONG_MS }))
             .await?;

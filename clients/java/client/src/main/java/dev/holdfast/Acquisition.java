@@ -1,5 +1,6 @@
 package dev.holdfast;
 
+import java.util.List;
 import java.util.Map;
 import java.util.Optional;
 import java.util.Set;
@@ -17,6 +18,7 @@ final class Acquisition {
     private static final long RECHECK = Clock.SECOND;
 
     private static final long NESTING_WARNING_DELAY = Clock.SECOND;
+    private static final long LONG_WAIT = 10 * Clock.SECOND;
     private static final Set<String> OWN_CLASSES = Set.of(Acquisition.class.getName(), Holdfast.class.getName());
 
     private final Locks locks;
@@ -28,6 +30,7 @@ final class Acquisition {
 
     private Claim claim;
     private boolean isQueued;
+    private boolean mayProbe;
 
     Acquisition(Locks locks, Target target, LockOptions options) {
         this.locks = locks;
@@ -55,8 +58,10 @@ final class Acquisition {
             claim = locks.newClaim(target, options, canWait, place);
             isQueued = false;
             Claim watched = claim;
-            Future<?> warning =
-                    locks.transport().threads().at(Clock.now() + NESTING_WARNING_DELAY, () -> warnIfNested(watched));
+            Threads threads = locks.transport().threads();
+            List<Future<?>> warnings = List.of(
+                    threads.at(Clock.now() + NESTING_WARNING_DELAY, () -> warnIfNested(watched)),
+                    threads.at(Clock.now() + LONG_WAIT, () -> warnIfUnchecked(watched)));
             try {
                 hold();
                 return claim;
@@ -65,7 +70,7 @@ final class Acquisition {
                     throw e;
                 }
             } finally {
-                warning.cancel(false);
+                warnings.forEach(warning -> warning.cancel(false));
                 if (!claim.isDelivered) {
                     locks.release(claim);
                 }
@@ -149,6 +154,20 @@ final class Acquisition {
                                 .warnLater("the call at " + place + " waits for " + outer.target
                                         + ", which the same thread has acquired at " + outer.place
                                         + ". Locks are not reentrant, so another thread must release it."));
+            }
+        }
+    }
+
+    private void warnIfUnchecked(Claim waiter) {
+        synchronized (locks) {
+            if (waiter.isWaiting() && !waiter.lease.hasWarned) {
+                locks.contention().unnamed(waiter).ifPresent(other -> {
+                    waiter.lease.hasWarned = true;
+                    String message =
+                            "the call at " + place + " still waits for " + target + ". If the holder of " + other.target
+                                    + " at " + other.place + " waits for it, this may be an unreported deadlock.";
+                    locks.transport().threads().warnLater(message);
+                });
             }
         }
     }
@@ -253,9 +272,6 @@ final class Acquisition {
             } else {
                 fields.put("session", claim.lease.id);
             }
-            if (canWait && claim.lease.options.isIndependent) {
-                fields.put("holding", locks.contention().holding(claim));
-            }
         }
         if (!canWait) {
             return request.json(fields);
@@ -264,8 +280,25 @@ final class Acquisition {
         long longest = Math.min(CALL_WAIT_MAX, claim.lease.ttl / 3);
         boolean isLast = now + longest >= waitEnd;
         fields.put("keep_waiting", !isLast);
+        if (!claim.ownsLease && addHolding(fields, isLast)) {
+            return request.waitingJson(fields, now + Clock.MILLISECOND);
+        }
         return request.waitingJson(
                 fields, isLast ? waitEnd : now + (isQueued ? longest : Math.min(longest, FIRST_WAIT_MAX)));
+    }
+
+    /**
+     * Returns whether the call is a probe. Threads behind this wait can give up at any time, so their claims are named only for
+     * an instant.
+     */
+    private boolean addHolding(Map<String, Object> fields, boolean isLast) {
+        synchronized (locks) {
+            List<String> own = locks.contention().holding(claim, false);
+            List<String> named = mayProbe && !isLast ? locks.contention().holding(claim, true) : own;
+            fields.put("holding", named);
+            mayProbe = named.equals(own);
+            return !mayProbe;
+        }
     }
 
     /** Repeats a call while the cluster cannot serve it and the wait has time left. */

@@ -1,6 +1,7 @@
 package dev.holdfast;
 
 import java.util.ArrayDeque;
+import java.util.Collections;
 import java.util.Deque;
 import java.util.HashMap;
 import java.util.HashSet;
@@ -191,15 +192,17 @@ final class Contention {
     }
 
     /**
-     * Returns the field {@code holding} of a wait, or null if it would be too long. It names the claims of the caller, and of
-     * the threads that wait behind it or for a named claim. It also names those in its way: the server then does not queue the
-     * wait, so that their holders can pass it.
+     * Returns the field {@code holding} of a wait. It names the claims in its way: the server then does not queue the wait, so
+     * that their holders can pass it. It also names those of the caller, and for a probe those of the threads that wait behind
+     * it or for a named claim.
      */
-    List<String> holding(Claim claim) {
+    List<String> holding(Claim claim, boolean isProbe) {
         Set<Claim> named = new LinkedHashSet<>();
+        claim.modes.keySet().forEach(name -> named.addAll(heldIn(claim.lease, on(name))));
+        named.addAll(heldIn(claim.lease, byCaller.getOrDefault(claim.caller, Set.of())));
         Set<LockName> seen = new HashSet<>(claim.modes.keySet());
         Deque<LockName> open = new ArrayDeque<>(seen);
-        while (!open.isEmpty()) {
+        while (isProbe && !open.isEmpty()) {
             for (Claim waiter : on(open.remove())) {
                 if (waiter.lease == claim.lease && waiter.isWaiting() && waiter.canWait) {
                     List<Claim> held = heldIn(claim.lease, byCaller.get(waiter.caller));
@@ -211,10 +214,16 @@ final class Contention {
                 }
             }
         }
-        claim.modes.keySet().forEach(name -> named.addAll(heldIn(claim.lease, on(name))));
-        return named.size() > HOLDING_MAX
-                ? null
-                : named.stream().map(held -> held.id).toList();
+        return named.stream().limit(HOLDING_MAX).map(held -> held.id).toList();
+    }
+
+    /** Returns an earlier lock of the session that a wait does not name, although its holder may depend on that wait. */
+    Optional<Claim> unnamed(Claim claim) {
+        return claim.lease.claims.stream()
+                .takeWhile(other -> other != claim)
+                .filter(other -> other.isHeld() && other.caller != claim.caller)
+                .filter(other -> Collections.disjoint(other.modes.keySet(), claim.modes.keySet()))
+                .findFirst();
     }
 
     private static List<Claim> heldIn(Lease lease, Set<Claim> claims) {

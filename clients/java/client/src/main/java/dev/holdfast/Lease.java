@@ -35,6 +35,8 @@ final class Lease {
     boolean hasEnded;
     /** Whether its claims need no deletion, because it is deleted or is meant to expire with them. */
     boolean isSettled;
+    /** Whether a wait has warned that it may be an unreported deadlock. */
+    boolean hasWarned;
 
     /** The time from which its next keepalive is counted. */
     long triedAt = renewedAt;

@@ -127,7 +127,7 @@ public final class Driver {
     private Map<String, ?> openSession(JsonNode command) {
         SessionOptions options =
                 SessionOptions.defaults().ttl(millis(command, "ttl_ms")).lockDelay(millis(command, "lock_delay_ms"));
-        Session session = holdfast.session(command.path("independent").asBoolean() ? options.independent() : options);
+        Session session = holdfast.session(options);
         sessions.put(command.path("session").asText(), session);
         return Map.of("id", session.id());
     }
