@@ -126,8 +126,9 @@ final class Acquisition {
             throwIfEnded();
             claim.isDelivered = true;
             if (options.maxHold != null) {
-                claim.maxHoldAt = Clock.now() + Clock.nanos(options.maxHold);
-                locks.renewer().wakeBy(claim.maxHoldAt);
+                // Counted as its TTL is, a maximum hold of the same length needs no keepalive.
+                long start = options.expiresAtMaxHold ? claim.lease.renewedAt : Clock.now();
+                claim.endMaxHoldAt(start + Clock.nanos(options.maxHold));
             }
         }
     }

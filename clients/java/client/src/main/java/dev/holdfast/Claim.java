@@ -22,6 +22,7 @@ final class Claim {
     /** Whether its caller is certain to release it, when its work has ended. */
     final boolean isBlock;
 
+    final boolean expiresAtMaxHold;
     final boolean canWait;
     final Loss loss;
     /** It is earlier than any attempt. */
@@ -50,7 +51,7 @@ final class Claim {
     String clusterId;
     long knownAt;
     long maxHoldAt = Clock.NEVER;
-    private Future<?> forcedRelease;
+    private Future<?> plannedRelease;
 
     Claim(Target target, Lease lease, LockOptions options, boolean canWait, String place) {
         this.target = target;
@@ -61,6 +62,7 @@ final class Claim {
         modes = target.modes();
         ownsLease = options.session == null;
         isBlock = options.isScoped;
+        expiresAtMaxHold = options.expiresAtMaxHold;
         loss = new Loss(lease.locks.transport().threads());
     }
 
@@ -86,9 +88,25 @@ final class Claim {
         lease.checkTime();
         if (Clock.now() >= maxHoldAt && lose(LossReason.MAX_HOLD)) {
             long grace = Math.max(Clock.nanos(lease.options.lockDelay), isBlock ? BLOCK_GRACE : 0);
-            forcedRelease = lease.locks.transport().threads().at(Clock.now() + grace, () -> lease.locks.release(this));
+            releaseAt(Clock.now() + grace);
         }
         return loss.reason();
+    }
+
+    void endMaxHoldAt(long time) {
+        maxHoldAt = time;
+        if (expiresAtMaxHold) {
+            lease.neededUntil = time;
+            lease.locks.renewer().lookAt(lease);
+        }
+        lease.locks.renewer().wakeBy(time);
+    }
+
+    /** Releases it at a time, unless its holder has by then. */
+    void releaseAt(long time) {
+        if (plannedRelease == null) {
+            plannedRelease = lease.locks.transport().threads().at(time, () -> lease.locks.release(this));
+        }
     }
 
     /** Returns whether it had not ended before. */
@@ -114,8 +132,8 @@ final class Claim {
         isReleased = true;
         releasedAt = Clock.now();
         lose(LossReason.RELEASED);
-        if (forcedRelease != null) {
-            forcedRelease.cancel(false);
+        if (plannedRelease != null) {
+            plannedRelease.cancel(false);
         }
         if (ownsLease) {
             lease.end(LossReason.RELEASED);

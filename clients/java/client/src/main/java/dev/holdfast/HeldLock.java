@@ -110,8 +110,7 @@ public sealed class HeldLock permits LockHandle {
         long rest = Clock.nanos(LockOptions.notNegative("maximum hold", fromNow));
         synchronized (locks) {
             check();
-            claim.maxHoldAt = Clock.now() + rest;
-            locks.renewer().wakeBy(claim.maxHoldAt);
+            claim.endMaxHoldAt(Clock.now() + rest);
         }
     }
 

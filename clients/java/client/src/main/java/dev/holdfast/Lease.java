@@ -30,6 +30,8 @@ final class Lease {
     String deletionPath;
     /** The time at which the last request that created or renewed the session was sent. */
     long renewedAt = Clock.now();
+    /** The time at which the session should expire in the cluster. */
+    long neededUntil = Clock.NEVER;
 
     boolean isRunning;
     boolean hasEnded;
@@ -79,6 +81,10 @@ final class Lease {
     /** Reads the clock, so that a process that was paused sees its loss before any timer runs. */
     void checkTime() {
         if (!hasEnded && Clock.now() >= expiresAt()) {
+            if (neededUntil != Clock.NEVER) {
+                // A new leader would give the session its full TTL again.
+                claims.forEach(claim -> claim.releaseAt(neededUntil));
+            }
             end(LossReason.LEASE_EXPIRED);
         }
     }

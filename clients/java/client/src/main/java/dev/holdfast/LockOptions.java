@@ -15,6 +15,7 @@ public final class LockOptions {
     String label;
     Duration minHold = Duration.ZERO;
     Duration maxHold;
+    boolean expiresAtMaxHold;
     boolean isScoped;
 
     private LockOptions() {}
@@ -69,6 +70,15 @@ public final class LockOptions {
     }
 
     /**
+     * Makes the cluster free the lock at the end of its maximum hold, even if this process has died. The lock is not renewed
+     * during the last TTL before that, so it does not notice a forced release then, and its work gets no time to end. It
+     * excludes {@link #session}.
+     */
+    public LockOptions expireAtMaxHold() {
+        return with(copy -> copy.expiresAtMaxHold = true);
+    }
+
+    /**
      * Declares that the calling thread closes the handle when its work has ended, as try-with-resources does. The handle then
      * counts as a block: closing the client does not free it, and a wait of that thread for it is a deadlock.
      */
@@ -92,9 +102,10 @@ public final class LockOptions {
         copy.label = label;
         copy.minHold = minHold;
         copy.maxHold = maxHold;
+        copy.expiresAtMaxHold = expiresAtMaxHold;
         copy.isScoped = isScoped;
         change.accept(copy);
-        if (copy.ttl != null && copy.session != null) {
+        if ((copy.ttl != null || copy.expiresAtMaxHold) && copy.session != null) {
             throw new IllegalArgumentException("a lock in a session has the TTL of that session");
         }
         return copy;

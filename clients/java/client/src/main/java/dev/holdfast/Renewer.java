@@ -43,8 +43,14 @@ final class Renewer {
         return lease.ttl / 6;
     }
 
+    /** The last keepalive is sent one TTL before the session should expire. */
     private static long dueAt(Lease lease) {
-        return lease.triedAt + period(lease);
+        long lastAt = lease.neededUntil - lease.ttl;
+        if (lease.renewedAt >= lastAt) {
+            return Clock.NEVER;
+        }
+        long next = lease.triedAt + period(lease);
+        return lease.triedAt < lastAt ? Math.min(next, lastAt) : next;
     }
 
     /** Schedules the renewal of a lease that has changed. */

@@ -18,12 +18,19 @@ import net.javacrumbs.shedlock.core.SimpleLock;
 /**
  * Gives ShedLock its locks. It never waits. A job is skipped only if another holder has the lock; an outage throws.
  *
- * <p>{@code lockAtLeastFor} is the lock's minimum hold. {@code lockAtMostFor} is its maximum hold, and also its TTL, within 1 s
- * to 1 h. These jobs never check their lock, so a shorter TTL would let a brief partition start a second run. In return, a
- * holder that has died keeps its lock for up to one TTL.
+ * <p>{@code lockAtLeastFor} is the lock's minimum hold. At {@code lockAtMostFor} it expires, whether its holder is alive or dead.
+ * That time is also its TTL, within 1 s to 1 h. These jobs never check their lock, so a shorter TTL would let a brief partition
+ * start a second run.
  */
 public final class HoldfastLockProvider implements ExtensibleLockProvider {
+    /**
+     * The {@code lockAtMostFor} of a job that keeps its lock for as long as it runs, with a TTL of 10 min. ShedLock has no value
+     * for "none", and another provider takes this one for 10 min.
+     */
+    public static final String WHILE_RUNNING = "PT10M0.000000001S";
+
     private static final System.Logger LOGGER = System.getLogger("dev.holdfast");
+    private static final Duration NO_LIMIT = Duration.parse(WHILE_RUNNING);
     private static final Duration TTL_MIN = Duration.ofSeconds(1);
     private static final Duration TTL_MAX = Duration.ofHours(1);
 
@@ -55,9 +62,12 @@ public final class HoldfastLockProvider implements ExtensibleLockProvider {
         Duration ttl = Collections.min(List.of(Collections.max(List.of(atMost, TTL_MIN)), ttlMax));
         LockOptions options = LockOptions.defaults()
                 .ttl(ttl)
-                .maxHold(atMost)
+                .expireAtMaxHold()
                 .minHold(configuration.getLockAtLeastFor())
                 .scoped();
+        if (!atMost.equals(NO_LIMIT)) {
+            options = options.maxHold(atMost);
+        }
         long startedAt = System.nanoTime();
         try {
             Optional<LockHandle> handle = holdfast.tryLock(configuration.getName(), options);

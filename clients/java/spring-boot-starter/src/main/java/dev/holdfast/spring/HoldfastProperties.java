@@ -52,7 +52,9 @@ record HoldfastProperties(
     HoldfastProperties {
         check("call-timeout", callTimeout, ChronoUnit.FOREVER.getDuration());
         check("lock-ttl", lockTtl, Duration.ofHours(1));
-        check("scheduler.lock-at-most-for", scheduler.lockAtMostFor(), ChronoUnit.FOREVER.getDuration());
+        if (scheduler.lockAtMostFor() != null) {
+            check("scheduler.lock-at-most-for", scheduler.lockAtMostFor(), ChronoUnit.FOREVER.getDuration());
+        }
         check("scheduler.max-ttl", scheduler.maxTtl(), Duration.ofHours(1));
     }
 
@@ -69,12 +71,12 @@ record HoldfastProperties(
     /**
      * The settings of the locks of scheduled jobs.
      *
-     * @param lockAtMostFor Default of lockAtMostFor, unless the application has its own EnableSchedulerLock.
+     * @param lockAtMostFor Default of lockAtMostFor, unless the application has its own EnableSchedulerLock. Without it, a job keeps
+     *     its lock while it runs.
      * @param maxTtl Longest time for which a replica that has died, or is cut off, keeps the lock of a job.
      */
     record Scheduler(
-            @DefaultValue("10m") Duration lockAtMostFor,
-            @DefaultValue("1h") Duration maxTtl) {}
+            Duration lockAtMostFor, @DefaultValue("1h") Duration maxTtl) {}
 
     /**
      * The settings of the imported config.

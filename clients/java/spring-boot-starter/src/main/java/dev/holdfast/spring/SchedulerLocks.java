@@ -80,6 +80,7 @@ class SchedulerLocks {
     @Configuration(proxyBeanMethods = false)
     @ConditionalOnClass(SchedulerLock.class)
     @ConditionalOnMissingBean(ExtendedLockConfigurationExtractor.class)
-    @EnableSchedulerLock(defaultLockAtMostFor = "${holdfast.scheduler.lock-at-most-for:10m}")
+    @EnableSchedulerLock(
+            defaultLockAtMostFor = "${holdfast.scheduler.lock-at-most-for:" + HoldfastLockProvider.WHILE_RUNNING + "}")
     static class Enabled {}
 }

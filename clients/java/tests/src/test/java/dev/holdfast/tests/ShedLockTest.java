@@ -123,6 +123,27 @@ class ShedLockTest {
     }
 
     @Test
+    void aHolderThatDiesLateLosesItsLockAtLockAtMostFor() throws Exception {
+        for (Duration ttlMax : List.of(Duration.ofHours(1), Duration.ofSeconds(7))) {
+            try (Relay relay = new Relay(server);
+                    Holdfast holdfast = relay.connect(server)) {
+                String name = "dies-" + ttlMax.toSeconds();
+                Instant began = Instant.now();
+                new HoldfastLockProvider(holdfast, ttlMax)
+                        .lock(job(name, Duration.ofSeconds(10)))
+                        .orElseThrow();
+                LockOptions waiting = LockOptions.defaults().maxWait(Duration.ofSeconds(8));
+                assertEquals(Optional.empty(), server.client().tryLock(name, waiting));
+                relay.cut();
+                Eventually.await("the end of the lock", () -> isFree(name));
+                long held = Duration.between(began, Instant.now()).toMillis();
+                assertTrue(held >= 10_000 && held < 13_000, name + " was held for " + held + " ms");
+                relay.heal();
+            }
+        }
+    }
+
+    @Test
     void aJobThatHangsLosesItsLockAndCannotExtendIt() throws Throwable {
         LockingTaskExecutor.Task hangs = () -> {
             Eventually.await("the end of the lock", () -> isFree("hangs"));

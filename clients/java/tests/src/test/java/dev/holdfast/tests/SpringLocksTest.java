@@ -11,6 +11,7 @@ import dev.holdfast.LockLostException;
 import dev.holdfast.LockOptions;
 import dev.holdfast.junit.HoldfastExtension;
 import dev.holdfast.junit.HoldfastServer;
+import dev.holdfast.shedlock.HoldfastLockProvider;
 import dev.holdfast.spring.HoldfastLeaderInitiator;
 import dev.holdfast.spring.HoldfastLockRegistry;
 import java.io.IOException;
@@ -24,6 +25,7 @@ import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.LinkedBlockingQueue;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.locks.Lock;
+import net.javacrumbs.shedlock.spring.ExtendedLockConfigurationExtractor;
 import net.javacrumbs.shedlock.spring.annotation.EnableSchedulerLock;
 import net.javacrumbs.shedlock.spring.annotation.SchedulerLock;
 import org.junit.jupiter.api.Tag;
@@ -224,6 +226,21 @@ class SpringLocksTest {
             assertThrows(InterruptedException.class, () -> Thread.sleep(Long.MAX_VALUE));
             Child.emit("interrupted");
             Thread.currentThread().interrupt();
+        }
+    }
+
+    @Test
+    void aJobWithoutLockAtMostForHasNoLimitUnlessThePropertySetsOne() throws Exception {
+        assertEquals(Duration.parse(HoldfastLockProvider.WHILE_RUNNING), defaultLockAtMostFor());
+        assertEquals(Duration.ofMinutes(10), defaultLockAtMostFor("--holdfast.scheduler.lock-at-most-for=10m"));
+    }
+
+    private static Duration defaultLockAtMostFor(String... arguments) throws NoSuchMethodException {
+        try (ConfigurableApplicationContext context = Application.with().run(arguments)) {
+            return context.getBean(ExtendedLockConfigurationExtractor.class)
+                    .getLockConfiguration(new Working(), Working.class.getMethod("work"), new Object[0])
+                    .orElseThrow()
+                    .getLockAtMostFor();
         }
     }
 
