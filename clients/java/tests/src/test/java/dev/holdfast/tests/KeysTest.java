@@ -136,7 +136,7 @@ class KeysTest {
         cli.run("config", "release", "rollout", "gone/");
         try (LiveConfig config = server.client()
                 .liveConfig(List.of("gone/"), LiveOptions.defaults().released())) {
-            cli.run("config", "release", "rm", "gone/", "*");
+            cli.run("config", "release", "rm", "gone/", "*", "--force");
             Eventually.await("the error", () -> config.followError().orElse("").contains("no release"));
             cli.run("config", "release", "create", "gone/");
             cli.run("config", "release", "rollout", "gone/");
