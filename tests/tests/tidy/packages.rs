@@ -99,6 +99,7 @@ const DIRECTION: &[(&str, &[&str])] = &[
             "holdfast-core",
             "holdfast-etcd-wire",
             "holdfast-zookeeper-wire",
+            "holdfast-storage",
             "holdfast-runtime",
         ],
     ),
