@@ -55,6 +55,9 @@ spec:
                 maximum: 86400.0
                 minimum: 10.0
                 type: integer
+              plaintext:
+                description: Allows a backup without `recipients` of a cluster that encrypts its data. Immutable.
+                type: boolean
               recipients:
                 description: age public keys to encrypt the backup to. If empty, it is not encrypted. Immutable.
                 items:
@@ -202,6 +205,8 @@ spec:
                   - `Completed` (Completed): The backup was written and verified.
                   - `RetentionFailed` (Completed): The backup was written and verified, but old
                     ones were not deleted.
+                  - `PlaintextRefused` (Failed): The cluster encrypts its data, and the backup
+                    has neither `spec.recipients` nor `spec.plaintext`.
                   - `JobFailed` (Failed): The Job failed. The message gives the cause.
                   - `JobGone` (Failed): The Job disappeared without a result, and the deadline
                     has passed.

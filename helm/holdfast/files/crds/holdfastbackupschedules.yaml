@@ -50,6 +50,9 @@ spec:
                 maximum: 86400.0
                 minimum: 10.0
                 type: integer
+              plaintext:
+                description: Allows backups without `recipients` of a cluster that encrypts its data.
+                type: boolean
               recipients:
                 description: age public keys to encrypt the backups to. If empty, they are not encrypted.
                 items:
@@ -162,11 +165,15 @@ spec:
                 description: |-
                   Conditions of the schedule. `Ready` is False from a failure until the next
                   success, and its message gives the cause. `Stalled` is added for `InvalidSpec`.
+                  `Encrypted` is True if the backups have recipients. Otherwise its reason is
+                  `Plaintext`, or `PlaintextInherited` for a schedule of an encrypted cluster
+                  that an operator before 0.5.0 has run, and that so needs no `spec.plaintext`.
 
                   Reasons, with the status of `Ready` that goes with each:
                   - `Scheduled` (True): The last backup succeeded, or none has ended yet.
                   - `Suspended` (True): `spec.suspend` is set.
-                  - `InvalidSpec` (False): The cron expression, time zone, URL or a recipient is invalid.
+                  - `InvalidSpec` (False): The cron expression, time zone, URL or a recipient is invalid,
+                    or the cluster encrypts its data, and neither `spec.recipients` nor `spec.plaintext` is set.
                   - `StoreUnreachable` (False): The object store does not respond, or is failing.
                   - `StoreRejected` (False): The credentials are missing or wrong, they lack a
                     permission, or the bucket does not exist.

@@ -69,6 +69,11 @@ spec:
                         maxLength: 253
                         minLength: 1
                         type: string
+                      copy:
+                        description: |-
+                          Makes an independent copy, as for a drill. It replaces no cluster, so the source
+                          can go on. A recovery ignores it.
+                        type: boolean
                       file:
                         description: |-
                           Name of the backup file in the PVC, from `status.file` of the HoldfastBackup,
@@ -95,6 +100,16 @@ spec:
                         - key
                         - name
                         type: object
+                      ignore:
+                        description: |-
+                          Checks whose failure does not stop the restore: `primary` if a majority of the
+                          old voters responds, and `successor` if the old cluster has one. The new cluster
+                          then retires the one that it meets.
+                        items:
+                          pattern: ^(primary|successor)$
+                          type: string
+                        maxItems: 2
+                        type: array
                       move:
                         description: |-
                           Continues a million above the file's revision, for clients that cannot handle
@@ -107,8 +122,9 @@ spec:
                       quietSeconds:
                         description: |-
                           Seconds for which the new cluster grants no session or lock, so that the leases
-                          of the old one run out. Defaults to the longest TTL plus lock delay among the
-                          backup's sessions, and at least the cluster's `max-ttl` or else 30; with `move`, to 0.
+                          of the old one run out. Defaults to the longest lease of the last 30 days, and at
+                          least the cluster's `max-ttl` or else 600; with `move` or `copy`, to 0. The leases of an
+                          etcd snapshot go on only with 0.
                         format: int32
                         maximum: 2592000.0
                         minimum: 0.0
@@ -471,6 +487,11 @@ spec:
                         maxLength: 253
                         minLength: 1
                         type: string
+                      copy:
+                        description: |-
+                          Makes an independent copy, as for a drill. It replaces no cluster, so the source
+                          can go on. A recovery ignores it.
+                        type: boolean
                       file:
                         description: |-
                           Name of the backup file in the PVC, from `status.file` of the HoldfastBackup,
@@ -497,6 +518,16 @@ spec:
                         - key
                         - name
                         type: object
+                      ignore:
+                        description: |-
+                          Checks whose failure does not stop the restore: `primary` if a majority of the
+                          old voters responds, and `successor` if the old cluster has one. The new cluster
+                          then retires the one that it meets.
+                        items:
+                          pattern: ^(primary|successor)$
+                          type: string
+                        maxItems: 2
+                        type: array
                       move:
                         description: |-
                           Continues a million above the file's revision, for clients that cannot handle
@@ -509,8 +540,9 @@ spec:
                       quietSeconds:
                         description: |-
                           Seconds for which the new cluster grants no session or lock, so that the leases
-                          of the old one run out. Defaults to the longest TTL plus lock delay among the
-                          backup's sessions, and at least the cluster's `max-ttl` or else 30; with `move`, to 0.
+                          of the old one run out. Defaults to the longest lease of the last 30 days, and at
+                          least the cluster's `max-ttl` or else 600; with `move` or `copy`, to 0. The leases of an
+                          etcd snapshot go on only with 0.
                         format: int32
                         maximum: 2592000.0
                         minimum: 0.0
@@ -609,11 +641,20 @@ spec:
                     - key
                     - name
                     type: object
+                  ignore:
+                    description: |-
+                      Checks whose failure does not stop the recovery: `primary` if a majority of the
+                      old voters responds, and `successor` if the old cluster has one.
+                    items:
+                      pattern: ^(primary|successor)$
+                      type: string
+                    maxItems: 2
+                    type: array
                   quietSeconds:
                     description: |-
                       Seconds for which the new cluster grants no session or lock. Defaults to the
-                      longest TTL plus lock delay among the recovered sessions, and at least the
-                      cluster's `max-ttl` or else 30.
+                      longest lease of the last 30 days, and at least the cluster's `max-ttl`, or
+                      else 30 from a survivor and 600 from a backup.
                     format: int32
                     maximum: 2592000.0
                     minimum: 0.0
@@ -1194,7 +1235,7 @@ spec:
                       quietSeconds:
                         description: |-
                           Seconds for which a forced promotion grants no session or lock. Defaults to the
-                          longest TTL plus lock delay among the copied sessions, and at least the
+                          longest lease of the last 30 days, and at least the
                           cluster's `max-ttl` or else 30.
                         format: int32
                         maximum: 2592000.0
