@@ -15,7 +15,7 @@ use holdfast_storage::record::RecordKind;
 use openraft::AnyError;
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable};
 use openraft::network::{RPCOption, RPCTypes, RaftNetworkFactory, RaftNetworkV2, stream_append_sequential};
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -84,7 +84,7 @@ impl ConnectionFactory {
             catch_up_tracker,
             urgent_commit: self.urgent_commit.clone(),
             is_quiet: self.is_quiet.clone(),
-            has_offered_snapshot: false,
+            has_changed_snapshot: false,
             acknowledged: None,
         }
     }
@@ -112,8 +112,8 @@ pub(crate) struct RaftConnection {
     catch_up_tracker: Arc<CatchUpTracker>,
     urgent_commit: watch::Receiver<UrgentCommits>,
     is_quiet: watch::Receiver<bool>,
-    /// Whether a snapshot was offered on it.
-    has_offered_snapshot: bool,
+    /// Whether a snapshot was given up on it for a newer one. That happens only once, because the newer one may be damaged.
+    has_changed_snapshot: bool,
     /// The last entry that the peer has acknowledged on it.
     acknowledged: Option<LogId>,
 }
@@ -312,21 +312,31 @@ impl RaftNetworkV2<TypeConfig> for RaftConnection {
         _option: RPCOption,
     ) -> Result<SnapshotResponse, StreamingError<TypeConfig>> {
         until_not_quiet(self.is_quiet.clone()).await;
-        // Only on the first attempt, so that retries to an absent member do not keep the log for it.
-        let is_first = !std::mem::replace(&mut self.has_offered_snapshot, true);
-        if is_first && self.catch_up_tracker.register(self.target, Instant::now()).await {
-            let newer = std::io::Error::other("a newer snapshot is available");
-            return Err(StreamingError::Network(NetworkError::new(&newer)));
-        }
         let OutgoingSnapshot { manifest, files } = snapshot
             .snapshot
             .to_send()
             .map_err(|error| StreamingError::Network(NetworkError::new(&error)))?;
         let header = codec::encode(&[], &SnapshotHeader { vote, manifest });
         let stop = CancellationToken::new();
-        let moved = || self.catch_up_tracker.record_snapshot_progress(self.target, Instant::now());
+        let began = Notify::new();
+        let moved = || {
+            self.catch_up_tracker.record_snapshot_progress(self.target, Instant::now());
+            began.notify_one();
+        };
+        // Builds stop only once the member responds, so that an absent one does not keep the log.
+        let is_outdated = async {
+            began.notified().await;
+            self.catch_up_tracker.has_built_after(snapshot.meta.last_log_id).await
+        };
         let sending = self.peer.send_files(&header, &files, &stop, &moved);
         let sent = tokio::select! {
+            biased;
+            true = is_outdated, if !self.has_changed_snapshot => {
+                stop.cancel();
+                self.has_changed_snapshot = true;
+                let newer = std::io::Error::other("a newer snapshot is available");
+                return Err(StreamingError::Network(NetworkError::new(&newer)));
+            }
             sent = sending => sent,
             closed = cancel => {
                 stop.cancel();

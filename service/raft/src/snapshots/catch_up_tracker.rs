@@ -24,15 +24,14 @@ use parking_lot::Mutex;
 use tokio::sync::{OwnedMutexGuard, watch};
 use tokio::time::Instant;
 
-use crate::types::{AppendEntriesRequest, TypeConfig};
+use crate::types::{AppendEntriesRequest, LogId, TypeConfig};
 
 /// The time without progress after which the log is released. It allows for a restart of the member.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
-/// The time that the log is kept for a member that has not received anything yet.
-const FIRST_CONTACT_TIMEOUT: Duration = Duration::from_secs(5);
-
 /// A member counts as progressing for this long after it received data or acknowledged entries.
 const PROGRESS_GAP_MAX: Duration = Duration::from_secs(10);
+
+pub(crate) type BuildLock = OwnedMutexGuard<Option<LogId>>;
 
 /// The members that are catching up.
 #[derive(Debug, Default)]
@@ -41,8 +40,8 @@ pub(crate) struct CatchUpTracker {
     kept_until: Mutex<BTreeMap<NodeId, Instant>>,
     /// The same for the standbys that have loaded this node's state. Writes are never throttled for them.
     kept_for_standbys: Mutex<BTreeMap<NodeId, Instant>>,
-    /// Held while this node builds a snapshot.
-    build_lock: Arc<tokio::sync::Mutex<()>>,
+    /// Held while this node builds a snapshot. It has the last entry of the latest one.
+    build_lock: Arc<tokio::sync::Mutex<Option<LogId>>>,
     /// Whether the log kept for them exceeds its budget.
     is_over_budget: AtomicBool,
     /// Entries up to this index are about to be purged, and are not replicated any more.
@@ -51,25 +50,19 @@ pub(crate) struct CatchUpTracker {
 
 impl CatchUpTracker {
     /// Acquires the lock that is held while a snapshot is built.
-    pub(crate) async fn build_lock(&self) -> OwnedMutexGuard<()> {
+    pub(crate) async fn build_lock(&self) -> BuildLock {
         Arc::clone(&self.build_lock).lock_owned().await
     }
 
     /// Acquires that lock, unless a snapshot is being built.
-    pub(crate) fn try_build_lock(&self) -> Option<OwnedMutexGuard<()>> {
+    pub(crate) fn try_build_lock(&self) -> Option<BuildLock> {
         Arc::clone(&self.build_lock).try_lock_owned().ok()
     }
 
-    /// Registers a member that is about to be sent a snapshot, which defers new builds. Waits for a running build and
-    /// returns whether there was one. The member then needs that newer snapshot, because the log will be purged up to
-    /// it.
-    pub(crate) async fn register(&self, member: NodeId, now: Instant) -> bool {
-        self.kept_until.lock().entry(member).or_insert(now + FIRST_CONTACT_TIMEOUT);
-        let is_idle = self.build_lock.try_lock().is_ok();
-        if !is_idle {
-            drop(self.build_lock.lock().await);
-        }
-        !is_idle
+    /// Waits for a running build, and returns whether a snapshot beyond `last` was built. A member needs that one, because the log
+    /// will be purged up to it.
+    pub(crate) async fn has_built_after(&self, last: Option<LogId>) -> bool {
+        last < *self.build_lock.lock().await
     }
 
     /// Records that a member received part of a snapshot.
@@ -167,7 +160,8 @@ mod tests {
     use holdfast_core::NodeId;
     use tokio::time::Instant;
 
-    use super::{CatchUpTracker, FIRST_CONTACT_TIMEOUT, PROGRESS_GAP_MAX, SILENCE_MAX};
+    use super::{CatchUpTracker, PROGRESS_GAP_MAX, SILENCE_MAX};
+    use crate::types::log_id;
 
     #[test]
     fn a_member_is_catching_up_until_it_has_all_committed_entries() {
@@ -186,16 +180,12 @@ mod tests {
         assert!(!members.is_any_catching_up(now));
     }
 
-    #[tokio::test]
-    async fn a_silent_member_times_out() {
+    #[test]
+    fn a_silent_member_times_out() {
         let members = CatchUpTracker::default();
         let begin = Instant::now();
         let member = NodeId::new(1).unwrap();
-        assert!(!members.register(member, begin).await);
         assert!(!members.is_progressing(begin));
-        assert!(
-            members.is_any_catching_up(begin) && !members.is_any_catching_up(begin + FIRST_CONTACT_TIMEOUT)
-        );
         let almost = SILENCE_MAX - Duration::from_millis(1);
         members.record_snapshot_progress(member, begin);
         assert!(members.is_progressing(begin) && !members.is_progressing(begin + PROGRESS_GAP_MAX));
@@ -208,16 +198,15 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn registering_waits_for_a_running_snapshot_build() {
+    async fn a_snapshot_is_outdated_by_a_running_or_a_finished_build() {
         let members = CatchUpTracker::default();
-        let member = NodeId::new(1).unwrap();
-        let now = Instant::now();
-        let build_lock = members.build_lock().await;
-        let mut waiting = std::pin::pin!(members.register(member, now));
+        let [old, new] = [5, 9].map(|index| Some(log_id(1, NodeId::default(), index)));
+        let mut build_lock = members.build_lock().await;
+        let mut waiting = std::pin::pin!(members.has_built_after(old));
         assert!(tokio::time::timeout(Duration::ZERO, &mut waiting).await.is_err());
-        assert!(members.is_any_catching_up(now), "new builds are deferred meanwhile");
+        *build_lock = new;
         drop(build_lock);
         assert!(waiting.await);
-        assert!(!members.register(member, now).await);
+        assert!(members.has_built_after(old).await && !members.has_built_after(new).await);
     }
 }

@@ -16,11 +16,10 @@ use holdfast_storage::snapshot_store::{IncomingSnapshot, Snapshot, SnapshotStore
 use holdfast_storage::state_db::{StateDb, StateHandle, StateView};
 use holdfast_storage::sticky_error::StorageError;
 use openraft::storage::RaftSnapshotBuilder;
-use tokio::sync::OwnedMutexGuard;
 
 use crate::codec;
 use crate::counters::RaftCounters;
-use crate::snapshots::catch_up_tracker::CatchUpTracker;
+use crate::snapshots::catch_up_tracker::{BuildLock, CatchUpTracker};
 use crate::state_machine::applied_row;
 use crate::types::{LogId, SnapshotMeta, StoredSnapshot, TypeConfig};
 
@@ -117,7 +116,7 @@ impl SnapshotSource {
 pub(crate) struct SnapshotBuilder {
     source: SnapshotSource,
     /// Held until the snapshot is built, so that senders wait for it.
-    build_lock: Option<OwnedMutexGuard<()>>,
+    build_lock: Option<BuildLock>,
 }
 
 impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
@@ -137,7 +136,7 @@ pub(crate) enum Flush {
 
 impl SnapshotBuilder {
     pub(crate) async fn build(&mut self, flush: Flush) -> io::Result<Arc<Snapshot>> {
-        let _build_lock = self.build_lock.take();
+        let mut build_lock = self.build_lock.take();
         let SnapshotSource { state: live, store: snapshots, counters, .. } = &self.source;
         let snapshot = loop {
             let state = live.current();
@@ -156,10 +155,13 @@ impl SnapshotBuilder {
         };
         counters.snapshot_built();
         tracing::debug!(bytes = snapshot.size(), "built snapshot");
+        let last = meta_of(snapshot.meta())?.last_log_id;
+        if let Some(built) = build_lock.as_deref_mut() {
+            *built = last;
+        }
         // This snapshot makes a partly received older one obsolete, unless that is still arriving for a rebuild.
         if counters.incoming_snapshot().is_none() {
             let store = Arc::clone(snapshots);
-            let last = meta_of(snapshot.meta())?.last_log_id;
             tokio::task::spawn_blocking(move || remove_obsolete_incoming(&store, last))
                 .await
                 .map_err(io::Error::other)?;
