@@ -106,7 +106,7 @@ class Console(BrowserTest):
         self.shows("[role=alert]", "valid admin token")
         self.page.get_by_label("Admin token").fill(OPEN.admin)
         self.press("Force release")
-        self.shows("#holders", "Not held")
+        self.shows("#holders", "may still be working")
 
     def test_05_edit_diff_conflict_rollback_and_delete(self):
         ENFORCED.put("app/limits", b"a: 1\nb: 2\n")

@@ -36,15 +36,25 @@ async fn repeat_forever(mut stream: tokio::net::TcpStream, request: Vec<u8>) {
     }
 }
 
-/// Retries until the request is rejected as overloaded, because an attempt may get a permit that was just released.
+/// Retries until the request is rejected as overloaded, because an attempt may get a permit that was just released. That one ends
+/// together with the flood's requests, and so would its successor. So the attempts start on a schedule of their own.
 async fn wait_overloaded(api: SocketAddr, operation: &'static ApiOperation) {
-    let rejected = poll("it to be refused", Duration::from_secs(40), async || {
-        match exchange(api, &request(&SampleRequest::of(operation)).bytes()).await {
-            Ok(response) if response.status == 429 => Polled::Ready(response),
-            other => Polled::NotYet(format!("{other:?}")),
+    let mut attempts = JoinSet::new();
+    let mut schedule = tokio::time::interval(Duration::from_millis(1_500));
+    let mut deadline = std::pin::pin!(tokio::time::sleep(Duration::from_secs(40)));
+    let mut last = None;
+    let rejected = loop {
+        tokio::select! {
+            _ = schedule.tick() => {
+                attempts.spawn(async move { exchange(api, &request(&SampleRequest::of(operation)).bytes()).await });
+            }
+            Some(result) = attempts.join_next() => match result.expect("it does not panic") {
+                Ok(response) if response.status == 429 => break response,
+                other => last = Some(other),
+            },
+            () = &mut deadline => panic!("{} is not refused: {last:?}", operation.name()),
         }
-    });
-    let rejected = rejected.await.unwrap_or_else(|error| panic!("{}: {error:#}", operation.name()));
+    };
     rejected.rejected(429, "overloaded");
 }
 

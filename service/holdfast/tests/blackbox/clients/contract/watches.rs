@@ -75,6 +75,8 @@ async fn stream(case: &ContractCase, events: &[String]) -> Result<()> {
 #[ignore = "needs an outside program: make test-ecosystem"]
 async fn c18_a_watch_resumes_after_its_last_id_and_discards_a_state_that_is_cut_short() -> Result<()> {
     for_each_client(async |case| {
+        // The first request of a JVM can be slow enough to be hedged, and the second attempt would take a stream of the script.
+        case.driver.call(case.put_command()).await?;
         let progress = event(Some(7), "progress", &json!({ "revision": 7 }));
         stream(case, &[state(case, "cut", false)]).await?;
         stream(case, &[state(case, "a", false), state(case, "b", true), progress]).await?;
