@@ -141,14 +141,8 @@ impl Input {
     }
 
     /// Returns its items, of which each property has the key and the type of the nested setting that an export writes under its name.
-    /// A new one is nested if only that makes it secret.
     #[must_use]
-    pub fn items_over(
-        &self,
-        prefix: &str,
-        present: &[ConfigItem],
-        is_secret: impl Fn(&str) -> bool,
-    ) -> Vec<ConfigItem> {
+    pub fn items_over(&self, prefix: &str, present: &[ConfigItem]) -> Vec<ConfigItem> {
         let keys = std::collections::BTreeSet::from_iter(present.iter().map(|item| item.key.as_str()));
         let dotted = |item: &ConfigItem| {
             Some(format!("{prefix}{}", write::property(item.key.strip_prefix(prefix)?, item)))
@@ -156,20 +150,9 @@ impl Input {
         let nested =
             present.iter().filter(|_| self.has_dotted_names).filter_map(|item| Some((dotted(item)?, item)));
         let nested = BTreeMap::from_iter(nested.filter(|(name, _)| !keys.contains(name.as_str())));
-        // A new `db.password` must not miss the mark of `db/`.
-        let mut taken = std::collections::BTreeSet::from_iter(self.items.iter().map(|item| item.key.clone()));
-        let mut in_secret_folder = |key: &str| {
-            let (folder, name) = key.split_at(key.rfind('/').map_or(0, |slash| slash + 1));
-            let moved = format!("{folder}{}", name.replace('.', "/"));
-            let is_exposed = !keys.contains(key) && !is_secret(key) && is_secret(&moved);
-            (is_exposed && names::key(&moved).is_ok() && taken.insert(moved.clone())).then_some(moved)
-        };
         let adopt = |item: &ConfigItem| match nested.get(&item.key) {
             Some(old) => leaf::edited(old, item.value.clone().unwrap_or_default()),
-            None => ConfigItem {
-                key: in_secret_folder(&item.key).unwrap_or_else(|| item.key.clone()),
-                ..item.clone()
-            },
+            None => item.clone(),
         };
         self.items.iter().map(adopt).collect()
     }

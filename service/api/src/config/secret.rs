@@ -24,15 +24,22 @@ pub struct SecretMark {
 }
 
 impl SecretPrefixes {
-    /// Returns whether the value of a key is secret.
+    /// Returns whether the value of a key is secret. The prefix `app/db/` also covers the property `app/db.password`.
     #[must_use]
     pub fn cover(&self, key: &str) -> bool {
-        self.prefixes.iter().any(|prefix| key.starts_with(prefix))
+        let nested = nested(key);
+        self.prefixes.iter().any(|prefix| key.starts_with(prefix) || nested.starts_with(prefix))
     }
 
     /// Returns whether a key under a prefix can be secret.
     #[must_use]
     pub fn touch(&self, prefix: &str) -> bool {
-        self.cover(prefix) || self.prefixes.iter().any(|secret| secret.starts_with(prefix))
+        let nested = nested(prefix);
+        self.cover(prefix) || self.prefixes.iter().any(|it| it.starts_with(prefix) || it.starts_with(&nested))
     }
+}
+
+fn nested(key: &str) -> String {
+    let (folder, name) = key.split_at(key.rfind('/').map_or(0, |slash| slash + 1));
+    format!("{folder}{}", name.replace('.', "/"))
 }

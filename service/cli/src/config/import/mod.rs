@@ -215,9 +215,8 @@ async fn transfer(
             at_revision = Some(list.revision);
             present.extend(list.items);
         }
-        let nested = input
-            .has_dotted_names
-            .then(|| Input::of(input.items_over(folder, &present, is_secret), input.fidelity));
+        let nested =
+            input.has_dotted_names.then(|| Input::of(input.items_over(folder, &present), input.fidelity));
         Ok::<_, Fatal>((
             at_revision.unwrap_or_default(),
             plan::plan(nested.as_ref().unwrap_or(input), present, prune, ephemeral),

@@ -27,6 +27,10 @@ impl Secrets {
     /// Returns whether the value of a key is secret, or all values under a prefix are.
     #[must_use]
     pub fn cover(&self, name: &str) -> bool {
+        self.has_prefix_of(name) || nested(name).is_some_and(|nested| self.has_prefix_of(&nested))
+    }
+
+    fn has_prefix_of(&self, name: &str) -> bool {
         let mut rest = name;
         while let Some(last) = self.0.range::<str, _>((Bound::Unbounded, Bound::Included(rest))).next_back() {
             if rest.starts_with(last) {
@@ -42,13 +46,20 @@ impl Secrets {
     /// Returns whether a key under a prefix can be secret.
     #[must_use]
     pub fn touch(&self, prefix: &str) -> bool {
-        self.cover(prefix) || under(&self.0, prefix).next().is_some()
+        let has_mark_under = |prefix: &str| under(&self.0, prefix).next().is_some();
+        self.cover(prefix) || has_mark_under(prefix) || nested(prefix).is_some_and(|it| has_mark_under(&it))
     }
 
     /// Returns the prefixes in order.
     pub fn prefixes(&self) -> impl Iterator<Item = &str> {
         self.0.iter().map(String::as_str)
     }
+}
+
+/// Returns `app/db/password` for `app/db.password`. Properties and INI files spell a key like that, and it must not miss its mark.
+fn nested(key: &str) -> Option<String> {
+    let (folder, name) = key.split_at(key.rfind('/').map_or(0, |slash| slash + 1));
+    name.contains('.').then(|| format!("{folder}{}", name.replace('.', "/")))
 }
 
 fn under<'a>(texts: &'a BTreeSet<String>, prefix: &'a str) -> impl Iterator<Item = &'a String> {
@@ -258,6 +269,13 @@ mod tests {
     use proptest::prelude::*;
 
     use super::Secrets;
+
+    #[test]
+    fn a_mark_covers_the_spelling_with_dots() {
+        let secrets = Secrets(["my.app/db/".to_owned()].into());
+        assert!(secrets.cover("my.app/db.password") && secrets.touch("my.app/db."));
+        assert!(!secrets.cover("my.app/db_size.max") && !secrets.cover("my.app/db"));
+    }
 
     proptest! {
         #![proptest_config(crate::domain::tests::property(5_000))]

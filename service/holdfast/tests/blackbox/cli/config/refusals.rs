@@ -154,14 +154,14 @@ async fn a_rollback_goes_to_no_other_revision_than_the_named_one() -> Result<()>
 }
 
 #[tokio::test]
-async fn an_imported_property_does_not_miss_the_secret_mark_of_its_folder() -> Result<()> {
+async fn a_name_with_dots_does_not_miss_the_secret_mark_of_its_folder() -> Result<()> {
     let (_cluster, shell) = node().await?;
     run(&shell, "config secret add app/db/")?;
-    for _ in 0..2 {
-        let import = ["config", "import", "--prefix=app/", "--format=properties", "--prune"];
-        let output = with_input(&shell, &import, b"db.password=hunter2\nlog.level=info\n")?;
-        ensure!(output.status.success(), "{output:?}");
-        assert_eq!(keys(&shell.json(&["config", "list"])?), ["app/db/password", "app/log.level"]);
-    }
+    let import = ["config", "import", "--prefix=app/", "--format=properties"];
+    let output = with_input(&shell, &import, b"db.password=hunter2\nlog.level=info\n")?;
+    ensure!(output.status.success(), "{output:?}");
+    run(&shell, "config put app/db.user.name hunter3")?;
+    let listed = run(&shell, "config list --values")?;
+    ensure!(listed.contains("info") && !listed.contains("hunter"), "{listed}");
     Ok(())
 }
