@@ -30,7 +30,7 @@ pub const CLIENTS: HostId = 0;
 /// The hosts in another region: that of a standby, and that of the cluster to which it is promoted.
 pub const STANDBY: HostId = 7;
 pub const SUCCESSOR: HostId = 8;
-pub const HOSTS: usize = 10;
+pub const HOSTS: usize = 11;
 /// The wall clock at the start of a run: January 2030.
 const EPOCH: Duration = Duration::from_secs(1_894_000_000);
 

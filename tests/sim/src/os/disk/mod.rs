@@ -73,8 +73,9 @@ fn used_bytes(root: &Path) -> u64 {
         .sum()
 }
 
+/// A restore builds a directory beside the one that it replaces, with a suffix.
 fn process_of(path: &Path) -> Option<ProcessId> {
-    path.iter().find_map(|part| part.to_str()?.strip_prefix("process-")?.parse().ok())
+    path.iter().find_map(|part| part.to_str()?.strip_prefix("process-")?.split('.').next()?.parse().ok())
 }
 
 impl Kernel {
