@@ -49,7 +49,7 @@ enum Command {
     /// next keepalive, so its locks stay closed until it releases them, or its TTL has passed.
     /// Its lock delay follows.
     ///
-    /// If the session is not active, prints a warning and exits with 0.
+    /// If the session has ended lately, prints a warning and exits with 0. An unknown ID is an error.
     #[command(
         verbatim_doc_comment,
         after_help = "Example:
@@ -141,8 +141,11 @@ async fn end(target: &ClientTarget, id: &str, now: bool) -> Result<(), Fatal> {
     // The end has the same response whether or not the session was active.
     let inactive = match target.client().get_session(id, &ReadQuery::default()).await {
         Ok(_) => None,
-        Err(error) if error.code() == Some(ErrorCode::SessionNotFound) => Some("does not exist"),
-        Err(error) if error.code() == Some(ErrorCode::SessionExpired) => Some("is not active"),
+        Err(error)
+            if matches!(error.code(), Some(ErrorCode::SessionNotFound | ErrorCode::SessionExpired)) =>
+        {
+            Some(error)
+        }
         Err(error) => return Err(failed(error)),
     };
     // Sent in either case: it also keeps a delayed request from creating the session.
@@ -159,15 +162,18 @@ async fn end(target: &ClientTarget, id: &str, now: bool) -> Result<(), Fatal> {
             .opens_in_ms
     };
     let opening = opening("its locks open", opens_in_ms);
-    let Some(state) = inactive else {
+    let Some(error) = inactive else {
         return output::done(
             target.output,
             &format!("session {id} ended; everything it owned was released{opening}"),
         );
     };
+    if error.code() == Some(ErrorCode::SessionNotFound) {
+        return Err(failed(error));
+    }
     let effect = if now { "no lock waits for it any longer" } else { "nothing was released" };
     output::warning(&format!(
-        "session {id} {state}; {effect}{opening}\n  next:  `holdfast session list` shows the IDs of the active sessions"
+        "session {id} is not active; {effect}{opening}\n  next:  `holdfast session list` shows the IDs of the active sessions"
     ));
     Ok(())
 }

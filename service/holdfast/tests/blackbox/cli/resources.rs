@@ -207,10 +207,9 @@ async fn the_session_commands_show_what_a_session_owns_and_end_it() -> Result<()
     shell.refusal(0, &["session", "end", "alice", "--now"])?;
     ensure!(shell.json(&["lock", "get", "nightly"])?["holders"][0]["session"] == "bob");
     ensure!(shell.text(&["session", "end", "bob", "-o", "json"])?.is_empty());
-    for (id, state) in [("alice", "is not active"), ("nosuch", "does not exist")] {
-        let warning = shell.refusal(0, &["session", "end", id])?;
-        ensure!(warning.contains(&format!("session {id} {state}; nothing was released")), "{warning}");
-    }
+    let warning = shell.refusal(0, &["session", "end", "alice"])?;
+    ensure!(warning.contains("session alice is not active; nothing was released"), "{warning}");
+    shell.refusal(NOT_FOUND, &["session", "end", "nosuch"])?;
     for gone in ["alice", "nobody"] {
         let message = shell.refusal(NOT_FOUND, &["session", "get", gone])?;
         ensure!(message.contains(gone) && message.contains("session list"), "{message}");

@@ -6,7 +6,7 @@ use anyhow::{Context, Result, ensure};
 use holdfast_tests::harness::{Cluster, NodeOptions, Polled, Scratch, Shell, poll};
 
 use super::transfer::sync::Running;
-use super::{CONFLICT, FAILED, NOT_FOUND, USAGE, keys, node, put, text, with_input};
+use super::{CONFLICT, FAILED, NOT_FOUND, USAGE, node, put, text, with_input};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 const UNAVAILABLE: i32 = 5;
