@@ -48,7 +48,7 @@ pub const PROBLEM_JSON: &str = "application/problem+json";
 
 /// Response header: the ids of the clusters that the responding cluster has replaced, newest first.
 pub const CLUSTER_REPLACES: &str = "Cluster-Replaces";
-/// Response header of a node that grants no locks: `standby` or `out-of-service`.
+/// Response header of a node that grants no locks: `standby`, `replaced`, `no-leader` or `out-of-service`.
 pub const NODE_STATE: &str = "Node-State";
 /// Request header: the ids of the clusters that the client knows to be replaced. Their nodes do not execute the request.
 pub const REPLACED: &str = "Replaced-Clusters";

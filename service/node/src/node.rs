@@ -135,12 +135,16 @@ impl Node {
         if let Some(cluster) = identity.cluster_id.as_ref().filter(|_| !data.is_standby()) {
             pool.join_cluster(cluster).map_err(|other| Fatal::new(ExitReason::DataForeign, other))?;
         }
+        let was_down = crate::replacement::may_be_outwaited(&data);
         bootstrap_restored(&config, &data).await?;
         let counters = Arc::new(RaftCounters::default());
         let started = raft::start(Arc::clone(&data), &config.raft, pool.clone(), Arc::clone(&counters)).await;
         let StartedRaft { handle, notices, snapshots, watcher, read_index_task } = started
             .map_err(|error| start_failed(&config.data_dir, &error, damage_advice(data.is_standby())))?;
         check_expected_cluster(&config, &data, &handle)?;
+        if was_down {
+            handle.note_downtime();
+        }
         let served = Arc::clone(&data);
         blocking_step(&config, move |config| crate::access_mode::record(config, &served)).await?;
         let (control, drain) = drain();

@@ -4,6 +4,8 @@
 //! that waits briefly hears from it, if the network allows. So the old primary needs no credential for the standby, and no route to it.
 //!
 //! A cluster that is cut off from all standbys and clients keeps its quorum, but may be replaced all the same. So that is an outage too.
+//!
+//! A cluster without standbys can be restored from a backup. It waits only after a start that follows a long downtime.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -40,6 +42,8 @@ struct Times {
     reached_at: Option<Instant>,
     /// The last request that this node may have served as the leader.
     served_at: Option<Instant>,
+    /// Whether this process began after a long downtime, and has not finished its first wait.
+    was_down: bool,
 }
 
 impl Times {
@@ -56,13 +60,24 @@ impl Handle {
         let follows = self.status().leading.is_none();
         let may_have_standbys = follows || self.may_have_standbys();
         let mut times = self.inner.fencing.0.lock();
-        if may_have_standbys && times.in_service_until.is_none_or(|until| until < now) {
+        times.was_down &= times.window_end.is_none_or(|end| now < end);
+        if (may_have_standbys || times.was_down) && times.in_service_until.is_none_or(|until| until < now) {
             times.window_end = Some(now + WINDOW);
         }
         times.in_service_until = Some(now + outage_min);
         if follows || times.reached_at.is_none() {
             times.reached_at = Some(now);
         }
+    }
+
+    /// Returns whether the cluster has a leader with a quorum, as far as this node knows.
+    pub fn is_in_service(&self) -> bool {
+        self.inner.fencing.0.lock().in_service_until.is_some_and(|until| Instant::now() <= until)
+    }
+
+    /// Records that this node was down for long enough that a restored successor may have begun to grant locks.
+    pub fn note_downtime(&self) {
+        self.inner.fencing.0.lock().was_down = true;
     }
 
     /// Records that a request of a client or a standby has reached this leader.
@@ -75,7 +90,7 @@ impl Handle {
         if may_have_standbys && was_isolated && !active(SeededBug::IsolationUnnoticed) {
             times.window_end = Some(now + WINDOW);
         }
-        if !(is_retired || (may_have_standbys && times.is_waiting(now))) {
+        if !(is_retired || ((may_have_standbys || times.was_down) && times.is_waiting(now))) {
             times.served_at = Some(now);
         }
     }
@@ -93,7 +108,9 @@ impl Handle {
 
     /// Returns whether this leader must still wait for a successor's call.
     pub(crate) fn may_be_replaced(&self) -> bool {
-        self.may_have_standbys() && self.inner.fencing.0.lock().is_waiting(Instant::now())
+        let may_have_standbys = self.may_have_standbys();
+        let times = self.inner.fencing.0.lock();
+        (may_have_standbys || times.was_down) && times.is_waiting(Instant::now())
     }
 
     /// A store from below the floor has no record of its standbys.

@@ -23,7 +23,7 @@ use crate::KeyValue;
 const HASH_BYTES: usize = 32;
 const ALARM_CORRUPT: i32 = 2;
 /// etcd ignores a name that it does not know.
-const ACCESS_MODE: &str = "holdfastAccess";
+const MANIFEST: &str = "holdfastManifest";
 const COMPACTED: [&str; 2] = ["finishedCompactRev", "scheduledCompactRev"];
 
 #[derive(Message)]
@@ -108,14 +108,14 @@ impl Snapshot {
         Ok(newest)
     }
 
-    /// Returns the access mode of the node that wrote it, unless that was etcd.
-    pub fn access_mode(&self) -> io::Result<Option<String>> {
-        let mut mode = None;
+    /// Returns the description of the cluster that wrote it, unless that was etcd.
+    pub fn manifest(&self) -> io::Result<Option<Vec<u8>>> {
+        let mut manifest = None;
         self.0.each_backwards("meta", &mut |key, value| {
-            mode = (key == ACCESS_MODE.as_bytes()).then(|| String::from_utf8_lossy(value).into_owned());
-            Ok(mode.is_none())
+            manifest = (key == MANIFEST.as_bytes()).then(|| value.to_vec());
+            Ok(manifest.is_none())
         })?;
-        Ok(mode)
+        Ok(manifest)
     }
 
     /// Returns the TTL in seconds of each lease.
@@ -173,12 +173,12 @@ impl Snapshot {
 /// called twice: first with `false`, when only the lengths of the values matter.
 pub fn write<K: Iterator<Item = io::Result<KeyValue>>>(
     revision: i64,
-    access_mode: &str,
+    manifest: &[u8],
     leases: &BTreeMap<i64, i64>,
     keys: impl Fn(bool) -> K,
     mut out: impl FnMut(&[u8], u64) -> io::Result<()>,
 ) -> io::Result<()> {
-    let (start, mut left) = write_buckets(revision, access_mode, leases, keys(false), &mut |_| Ok(()))?;
+    let (start, mut left) = write_buckets(revision, manifest, leases, keys(false), &mut |_| Ok(()))?;
     let mut hash = Sha256::new();
     let mut emit = |bytes: &[u8]| {
         hash.update(bytes);
@@ -186,7 +186,7 @@ pub fn write<K: Iterator<Item = io::Result<KeyValue>>>(
         out(bytes, left)
     };
     emit(&start)?;
-    if write_buckets(revision, access_mode, leases, keys(true), &mut emit)?.0 != start {
+    if write_buckets(revision, manifest, leases, keys(true), &mut emit)?.0 != start {
         return Err(io::Error::other("the keys changed while the snapshot was written"));
     }
     out(&hash.finalize(), 0)
@@ -194,7 +194,7 @@ pub fn write<K: Iterator<Item = io::Result<KeyValue>>>(
 
 fn write_buckets(
     revision: i64,
-    access_mode: &str,
+    manifest: &[u8],
     leases: &BTreeMap<i64, i64>,
     keys: impl Iterator<Item = io::Result<KeyValue>>,
     out: &mut dyn FnMut(&[u8]) -> io::Result<()>,
@@ -217,7 +217,7 @@ fn write_buckets(
         ("confState", br#"{"voters":[1],"auto_leave":false}"#),
         ("consistent_index", &one),
         (COMPACTED[0], &compacted),
-        (ACCESS_MODE, access_mode.as_bytes()),
+        (MANIFEST, manifest),
         (COMPACTED[1], &compacted),
         ("term", &one),
     ];

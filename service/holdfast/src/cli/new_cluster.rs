@@ -116,6 +116,7 @@ impl NewClusterArgs {
             | RestoreError::Backup(_)
             | RestoreError::Changed
             | RestoreError::EncryptionUnspecified
+            | RestoreError::OldKeyMissing
             | RestoreError::QuietUnspecified
             | RestoreError::Exhausted(_)
             | RestoreError::Rows(_) => of_source(),
@@ -169,7 +170,11 @@ impl NewClusterArgs {
             "next      start the node: holdfast serve --data-dir {}{flags}",
             self.data_dir.display()
         ));
-        lines.push("          with the old settings, but no --standby-of".to_owned());
+        lines.push(if request.kind == RestoreKind::Copy {
+            "          at addresses that no client of the source uses".to_owned()
+        } else {
+            "          with the old settings, but no --standby-of".to_owned()
+        });
         lines.push(
             "          add nodes with empty data directories: holdfast cluster add --wait NODE_API_URL"
                 .to_owned(),

@@ -117,7 +117,9 @@ fn rebuild(
         }
         Some(Occupant::Unusable(error)) => return Err(data_refused(&error)),
         Some(Occupant::Node(_)) | None => {
-            let reason = format!("{dir} has no data of a cluster; use another member, or --from-backup");
+            let reason = format!(
+                "{dir} has no data of a cluster; use another member, or --from-backup; if its data was set aside, put that back from the folder before-restore-N"
+            );
             return Err(Fatal::new(ExitReason::NotFound, reason));
         }
     };

@@ -120,7 +120,9 @@ pub(super) fn exit_reason(error: &RestoreError) -> ExitReason {
             .get_ref()
             .and_then(|cause| cause.downcast_ref())
             .map_or(ExitReason::Refused, |fatal: &Fatal| fatal.exit),
-        RestoreError::EncryptionUnspecified | RestoreError::QuietUnspecified => ExitReason::Usage,
+        RestoreError::EncryptionUnspecified
+        | RestoreError::OldKeyMissing
+        | RestoreError::QuietUnspecified => ExitReason::Usage,
         RestoreError::Objection(_) => ExitReason::Conflict,
         RestoreError::Backup(_)
         | RestoreError::Changed

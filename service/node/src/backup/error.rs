@@ -34,6 +34,12 @@ pub enum RestoreError {
          before the snapshot; --quiet-period auto ends them, and waits until their holders have noticed"
     )]
     QuietUnspecified,
+    /// The leases of the replaced data cannot be read.
+    #[error(
+        "the data that it replaces needs another key, so its leases are unknown; add that key to --encryption-key-file, \
+         or if it is lost, choose a --quiet-period that outlasts them"
+    )]
+    OldKeyMissing,
     /// The file changed between the two reads.
     #[error("the backup file changed while it was being read")]
     Changed,

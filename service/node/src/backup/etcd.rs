@@ -164,7 +164,7 @@ pub(super) fn read_keys(
 pub(crate) fn export(
     view: &View<'_, impl Tables>,
     namespace: &NamespaceName,
-    access_mode: &str,
+    manifest: &super::Manifest,
     out: impl FnMut(&[u8], u64) -> io::Result<()>,
 ) -> io::Result<()> {
     // etcd orders by revision, so all keys are in memory: their bytes in one buffer, and the rest beside it.
@@ -210,7 +210,7 @@ pub(crate) fn export(
         .collect();
     snapshot::write(
         view.meta().map_err(io::Error::other)?.revision.as_u64().cast_signed(),
-        access_mode,
+        &serde_json::to_vec(manifest)?,
         &leases,
         keys,
         out,

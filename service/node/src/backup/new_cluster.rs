@@ -25,7 +25,7 @@ use crate::access_mode;
 use crate::backup::etcd::EtcdSummary;
 use crate::backup::replaced::{ReplacedData, predecessors_with_rivals};
 use crate::backup::{BackupItem, BackupSummary, Manifest, RestoreError};
-use crate::replacement::{Check, OldClusters, Quiet, QuietPeriod};
+use crate::replacement::{Check, OldCluster, OldClusters, Quiet, QuietPeriod};
 
 /// The highest revision at which a restored cluster starts. The 2^48 that remain last nine years at a million a second.
 pub(super) const FIRST_REVISION_MAX: u64 = (1 << 53) - (1 << 48);
@@ -126,7 +126,7 @@ impl Restoration {
         restored: &Restored,
     ) -> Result<Self, RestoreError> {
         // Its first start may have been refused, with the advice to repeat the command.
-        OldClusters::ignore_at_start(request.data_dir, &request.ignore)?;
+        OldClusters::renew(request.data_dir, &request.ignore)?;
         Ok(Self {
             backup: None,
             etcd: None,
@@ -154,6 +154,7 @@ pub(super) struct NewCluster<'a> {
     /// The cluster of the data that the directory replaces.
     replaced_cluster: Option<String>,
     replaced: ReplacedData,
+    asked: OldClusters,
     /// The strongest mode of the data that it is made from or replaces.
     access_mode: AccessMode,
 }
@@ -164,7 +165,7 @@ impl<'a> NewCluster<'a> {
     pub(super) fn begin(
         request: &'a RestoreRequest<'a>,
         was_encrypted: bool,
-        mut replaced: ReplacedData,
+        replaced: ReplacedData,
     ) -> Result<Self, RestoreError> {
         request.check_encryption(was_encrypted)?;
         let replaced_cluster = match Occupant::of(request.data_dir)? {
@@ -175,16 +176,11 @@ impl<'a> NewCluster<'a> {
             RestoreTarget::Free(directory) => directory,
             RestoreTarget::Taken(occupant) => return Err(RestoreError::Taken(occupant)),
         };
-        if request.gives_up_successor {
-            replaced.clusters.iter_mut().for_each(|old| old.successor = None);
-        }
-        let old = OldClusters { clusters: replaced.clusters.clone(), ignored: request.ignore.clone() };
-        tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(old.ask(None))?;
-        record_old_clusters(directory.root(), &old)?;
         let state = request.encryption.open_state(&directory.state_dir())?;
         let cluster_id = new_cluster_id();
         let identity = NodeIdentity::new_bootstrap_node(request.name.clone(), &cluster_id);
-        Ok(Self {
+        let clusters = replaced.clusters.clone();
+        let mut new = Self {
             request,
             state,
             directory,
@@ -192,8 +188,21 @@ impl<'a> NewCluster<'a> {
             cluster_id,
             replaced_cluster,
             replaced,
+            asked: OldClusters { ignored: request.ignore.clone(), ..OldClusters::default() },
             access_mode: request.access_mode_of_directory().unwrap_or_default(),
-        })
+        };
+        new.ask(clusters)?;
+        Ok(new)
+    }
+
+    /// Refuses while one of these clusters may run, now and at the first start.
+    pub(super) fn ask(&mut self, mut clusters: Vec<OldCluster>) -> Result<(), RestoreError> {
+        if self.request.gives_up_successor {
+            clusters.iter_mut().for_each(|old| old.successor = None);
+        }
+        self.asked.clusters.extend(clusters);
+        tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(self.asked.ask(None))?;
+        Ok(record_old_clusters(self.directory.root(), &self.asked)?)
     }
 
     /// Gives the directory at least the mode of the copy.

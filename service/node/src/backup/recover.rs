@@ -67,6 +67,7 @@ impl Survivor {
             successor: promoted
                 .or_else(|| OldCluster::evidence(named, self.node.is_retired().unwrap_or_default())),
             others: standbys.into_iter().chain(successor.and_then(|it| it.api)).collect(),
+            revision: None,
         }
     }
 
@@ -78,7 +79,9 @@ impl Survivor {
     /// Replaces its directory by that of a new cluster with all of its data. Blocks.
     pub fn rebuild(self, request: &RestoreRequest<'_>) -> Result<Restoration, RestoreError> {
         let request = RestoreRequest { replace: true, ..request.clone() };
-        let new = NewCluster::begin(&request, false, ReplacedData::of_survivor(self.cluster()))?;
+        let revision = self.legacy().ok().map(|legacy| legacy.revision.as_u64());
+        let old = OldCluster { revision, ..self.cluster() };
+        let new = NewCluster::begin(&request, false, ReplacedData::of_survivor(old))?;
         self.node.copy_to(&new.state).map_err(RestoreError::Rows)?;
         drop(self.node);
         new.finish_copy(None, request.with_kind(checksum(&self.cluster_id)))

@@ -1,6 +1,8 @@
 //! The duties that a restore takes over from the directory that it replaces: to wait for its leases, to stay above its revisions, and to
 //! retire the clusters that it was retiring. The backup can be older than all of them.
 
+use std::path::Path;
+
 use holdfast_core::Revision;
 use holdfast_core::domain::{Contact, Predecessor, Replacement, Succession};
 use holdfast_raft::{self as raft, Legacy, OldLeases};
@@ -21,6 +23,15 @@ pub(super) struct ReplacedData {
     pub(super) revision: Option<Revision>,
     /// Whether there is data of which nothing is known.
     pub(super) is_unreadable: bool,
+    /// Whether another key would make it readable.
+    pub(super) lacks_key: bool,
+}
+
+/// Returns whether a directory has the data of a cluster, or has replaced such data and was never started.
+pub(super) fn has_served(data_dir: &Path) -> bool {
+    matches!(Occupant::of(data_dir), Ok(Some(Occupant::Node(node))) if node.cluster_id.is_some())
+        || (matches!(Occupant::of(data_dir), Ok(Some(Occupant::Restored(..))))
+            && replaced_by_restore(data_dir).is_some())
 }
 
 impl ReplacedData {
@@ -78,13 +89,19 @@ impl ReplacedData {
         match Occupant::of(request.data_dir) {
             Ok(Some(Occupant::Node(node))) if node.cluster_id.is_some() => {
                 let survivor = Survivor::open(request, &node).ok();
+                self.lacks_key = survivor.is_none()
+                    && request.replaced_states().any(|state| state.unlock(&request.old_keys).is_err());
                 self.clusters.extend(survivor.as_ref().map(Survivor::cluster));
                 self.add(survivor.and_then(|survivor| survivor.legacy().ok()));
             }
             Ok(Some(Occupant::Restored(..))) => {
-                self.add(legacy_of_restored(request));
+                let legacy = legacy_of_restored(request);
+                let kept = replaced_by_restore(request.data_dir);
+                if legacy.is_some() || kept.is_none() {
+                    self.add(legacy);
+                }
                 // The earlier restore may have had no quiet period, or the wrong key. Its repetition must do no worse than a first one.
-                if let Some(data_dir) = &replaced_by_restore(request.data_dir) {
+                if let Some(data_dir) = &kept {
                     self.read(&RestoreRequest { data_dir, ..request.clone() });
                 }
             }

@@ -8,15 +8,13 @@ use holdfast_core::Revision;
 use holdfast_core::domain::{KeyFingerprint, RestoreKind};
 use holdfast_etcd_wire::snapshot::{self, Snapshot};
 use holdfast_raft as raft;
-use holdfast_runtime::tls::AccessMode;
 use holdfast_storage::data_dir::{NodeIdentity, Occupant, Restored};
 use holdfast_storage::encryption::PrivateFile;
 use sha2::{Digest, Sha256};
 
-use crate::access_mode;
 use crate::backup::compression::decompress;
 use crate::backup::new_cluster::NewCluster;
-use crate::backup::replaced::ReplacedData;
+use crate::backup::replaced::{ReplacedData, has_served};
 use crate::backup::unpack::read;
 use crate::backup::{Manifest, Restoration, RestoreError, RestoreRequest, etcd};
 use crate::replacement::{OldCluster, QuietPeriod};
@@ -40,6 +38,10 @@ pub fn restore(
     request: &RestoreRequest<'_>,
     mut progress: impl FnMut(RestoreStage, u64),
 ) -> Result<Restoration, RestoreError> {
+    // The cluster of a replaced directory may have granted locks since the file was made.
+    let waits = request.is_move && request.replace && has_served(request.data_dir);
+    let quiet = request.quiet.or(waits.then_some(QuietPeriod::Automatic));
+    let request = &RestoreRequest { quiet, ..request.clone() };
     let checking = |bytes| progress(RestoreStage::Checking, bytes);
     let (checksum, backup) = match etcd::detect(decompress(open()?)?)? {
         (true, file) => (request.identify(snapshot::copy_verified(file, io::sink(), checking)?), None),
@@ -55,6 +57,9 @@ pub fn restore(
         return Err(RestoreError::QuietUnspecified);
     }
     let mut replaced = ReplacedData::of(request);
+    if replaced.lacks_key && request.quiet.is_none() {
+        return Err(RestoreError::OldKeyMissing);
+    }
     let source = backup.as_ref().filter(|_| request.kind != RestoreKind::Copy);
     replaced.clusters.extend(source.map(|backup| cluster_of(&backup.manifest)));
     let new = match NewCluster::begin(request, was_encrypted, replaced) {
@@ -84,6 +89,7 @@ fn cluster_of(manifest: &Manifest) -> OldCluster {
         voters: addresses.voters,
         others: addresses.standbys.into_iter().chain(successor.and_then(|it| it.api.clone())).collect(),
         successor: OldCluster::evidence(successor.map(|it| it.cluster_id.as_str()), manifest.retired),
+        revision: None,
     }
 }
 
@@ -100,7 +106,15 @@ fn import_etcd(
         return Err(RestoreError::Changed);
     }
     let snapshot = Snapshot::open(move |bytes, offset| copy.read_exact_at(bytes, offset))?;
-    new.inherit(snapshot.access_mode()?.map_or(AccessMode::Open, |name| access_mode::named(&name)));
+    if let Some(manifest) = snapshot.manifest()? {
+        let manifest: Manifest = serde_json::from_slice(&manifest).map_err(io::Error::from)?;
+        request.check_encryption(manifest.encrypted_at_rest)?;
+        new.inherit(manifest.access_mode().unwrap_or_default());
+        // The snapshot has only one namespace, so the source is asked, but never retired.
+        if request.kind != RestoreKind::Copy {
+            new.ask(vec![cluster_of(&manifest)])?;
+        }
+    }
     let lineage = new.lineage(Revision::new(snapshot.revision()?.unsigned_abs()), None, Vec::new())?;
     // The owner of a lease may have taken a lock after the snapshot, and would hold it for as long as it can renew that lease.
     let ends_leases = request.kind == RestoreKind::Recovery || request.quiet_period() != QuietPeriod::NONE;

@@ -21,7 +21,7 @@ const DEADLINE: Duration = Duration::from_secs(2);
 /// A check that an administrator can override. It is stored, so add variants only at the end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
 pub enum Check {
-    /// A majority of the old voters responds
+    /// The old cluster still runs, or a running member has more of its writes
     Primary,
     /// The old cluster has a successor
     Successor,
@@ -31,12 +31,17 @@ pub enum Check {
 #[derive(Debug, thiserror::Error)]
 pub enum Objection {
     #[error(
-        "cluster {cluster_id} still runs: {} of its {voters} voters respond, at {}; nothing was changed\n  \
+        "cluster {cluster_id} {evidence}; nothing was changed\n  \
          next:  for a drill, use `restore --copy`; to replace only one member, remove it from that cluster; \
-         else stop all members first, or restore or recover with --ignore primary",
-        .running.len(), printable(&.running.join(", "))
+         else stop all members first, or restore or recover with --ignore primary"
     )]
-    StillRuns { cluster_id: String, running: Vec<String>, voters: usize },
+    StillRuns { cluster_id: String, evidence: String },
+    #[error(
+        "the member at {} has writes that this data lacks; nothing was changed\n  \
+         next:  stop it, and recover there; or give those writes up with --ignore primary",
+        printable(.address)
+    )]
+    HasNewerMember { address: String },
     #[error(
         "cluster {cluster_id} {evidence}; nothing was changed\n  \
          next:  add this node to the successor, or make it a standby of that; only if all its members are lost or stopped, \
@@ -62,6 +67,9 @@ pub(crate) struct OldCluster {
     /// What its data says about a successor. That may have any members by now, so no response can show that it is lost.
     #[serde(skip)]
     pub(crate) successor: Option<String>,
+    /// The revision of a survivor's data. A backup has none, because it is expected to lack writes.
+    #[serde(skip)]
+    pub(crate) revision: Option<u64>,
 }
 
 impl OldCluster {
@@ -78,26 +86,36 @@ impl OldCluster {
     async fn objections(&self, own_address: Option<&str>) -> Vec<(Check, Objection)> {
         let asked = self.addresses().filter(|address| Some(address.as_str()) != own_address);
         let found = join_all(asked.map(async |address| Some((address, probe(address).await?)))).await;
-        let members = Vec::from_iter(found.into_iter().flatten().filter(|(_, node)| !node.is_standby));
-        let successor = members.iter().find(|(_, node)| node.replaces.contains(&self.id));
-        let successor =
-            successor.map(|(address, _)| format!("has a successor, which runs at {}", printable(address)));
-        let responds = |voter: &&String| {
-            members.iter().any(|(address, node)| address == voter && node.cluster_id == self.id)
-        };
-        let running = Vec::from_iter(self.voters.iter().filter(responds).cloned());
+        let found = Vec::from_iter(found.into_iter().flatten());
+        let members = Vec::from_iter(
+            found.iter().filter(|(_, node)| node.cluster_id == self.id && !node.is("standby")),
+        );
+        let cluster_id = || self.id.clone();
 
-        let mut objections = Vec::from_iter(self.successor.clone().or(successor).map(|evidence| {
-            (Check::Successor, Objection::HasSuccessor { cluster_id: self.id.clone(), evidence })
-        }));
-        let voters = self.voters.len();
-        if voters / 2 < running.len() {
-            objections.push((
-                Check::Primary,
-                Objection::StillRuns { cluster_id: self.id.clone(), running, voters },
-            ));
-        }
-        objections
+        // A standby of a successor shows that as well as its members do.
+        let knows_successor = |node: &ProbedNode| {
+            node.replaces.contains(&self.id) || (node.cluster_id == self.id && node.is("replaced"))
+        };
+        let witness = found.iter().find(|(_, node)| knows_successor(node));
+        let witness =
+            witness.map(|(address, _)| format!("has a successor, says the node at {}", printable(address)));
+        let successor = self.successor.clone().or(witness);
+        let successor =
+            successor.map(|evidence| Objection::HasSuccessor { cluster_id: cluster_id(), evidence });
+
+        // The members may have changed since the data was written, so one that has a leader is enough.
+        let running = Vec::from_iter(members.iter().map(|(address, _)| address.as_str()));
+        let voters = self.voters.iter().filter(|voter| running.contains(&voter.as_str())).count();
+        let runs = self.voters.len() / 2 < voters || members.iter().any(|(_, node)| node.state.is_none());
+        let runs = runs.then(|| Objection::StillRuns {
+            cluster_id: cluster_id(),
+            evidence: format!("still runs, at {}", printable(&running.join(", "))),
+        });
+        let newer = members.iter().find(|(_, node)| self.revision.is_some_and(|own| own < node.revision));
+        let newer = newer.map(|(address, _)| Objection::HasNewerMember { address: (*address).clone() });
+
+        let all = [(Check::Successor, successor), (Check::Primary, runs), (Check::Primary, newer)];
+        all.into_iter().filter_map(|(check, objection)| Some((check, objection?))).collect()
     }
 }
 
@@ -106,6 +124,8 @@ impl OldCluster {
 pub(crate) struct OldClusters {
     pub(crate) clusters: Vec<OldCluster>,
     pub(crate) ignored: Vec<Check>,
+    /// The objection to an earlier start.
+    pub(crate) refusal: Option<String>,
 }
 
 impl OldClusters {
@@ -121,31 +141,51 @@ impl OldClusters {
 
     /// Asks again if a directory was restored and never started. The old cluster may have returned since, or the same backup may
     /// have been restored on another member too.
+    ///
+    /// A refusal lasts. A supervisor would otherwise repeat the start until the other cluster is down for a moment.
     pub(crate) async fn ask_before_start(root: &Path, own_address: &str) -> Result<(), Fatal> {
-        let old: Self =
+        let mut old: Self =
             recorded_old_clusters(root).map_err(|error| data_refused(&error))?.unwrap_or_default();
-        old.ask(Some(own_address)).await.map_err(|objection| Fatal::from(&objection))
+        if old.refusal.is_none() {
+            let Err(objection) = old.ask(Some(own_address)).await else { return Ok(()) };
+            old.refusal = Some(objection.to_string());
+            record_old_clusters(root, &old).map_err(|error| data_refused(&error))?;
+        }
+        let refusal = old.refusal.unwrap_or_default();
+        let advice = "this directory does not start until the command that made it is repeated; to join the other cluster, empty it";
+        Err(Fatal::new(ExitReason::Conflict, format!("{refusal}\n  note:  {advice}")))
     }
 
-    /// Changes the checks that the first start of a restored directory ignores. Blocks.
-    pub(crate) fn ignore_at_start(root: &Path, ignored: &[Check]) -> Result<(), OpenError> {
-        let Some(old) = recorded_old_clusters::<Self>(root)?.filter(|old| old.ignored != ignored) else {
-            return Ok(());
-        };
-        record_old_clusters(root, &Self { ignored: ignored.to_vec(), ..old })
+    /// Lets the first start of a restored directory ask again, and ignore these checks. Blocks.
+    pub(crate) fn renew(root: &Path, ignored: &[Check]) -> Result<(), OpenError> {
+        let is_outdated = |old: &Self| old.ignored != ignored || old.refusal.is_some();
+        let Some(old) = recorded_old_clusters(root)?.filter(is_outdated) else { return Ok(()) };
+        record_old_clusters(root, &Self { ignored: ignored.to_vec(), refusal: None, ..old })
     }
 }
 
 /// What a node says about itself in every response.
-pub(super) struct ProbedNode {
-    pub(super) cluster_id: String,
-    pub(super) replaces: Vec<String>,
-    pub(super) is_standby: bool,
-    pub(super) may_serve: bool,
+pub(crate) struct ProbedNode {
+    pub(crate) cluster_id: String,
+    pub(crate) replaces: Vec<String>,
+    /// The reason why it grants no locks. 0.4.0 gives none.
+    state: Option<String>,
+    revision: u64,
+}
+
+impl ProbedNode {
+    fn is(&self, state: &str) -> bool {
+        self.state.as_deref() == Some(state)
+    }
+
+    /// Returns whether it grants locks, or may do so after an election.
+    pub(crate) fn may_serve(&self) -> bool {
+        self.state.is_none() || self.is("no-leader")
+    }
 }
 
 /// Asks the node at an API address. Returns `None` if that is silent, or is in no cluster.
-pub(super) async fn probe(address: &str) -> Option<ProbedNode> {
+pub(crate) async fn probe(address: &str) -> Option<ProbedNode> {
     let request = plain_http::client().ok()?.get(format!("http://{address}{}", path::CLUSTER));
     let response = request.timeout(DEADLINE).send().await.ok()?;
     let text = |name: &str| response.headers().get(name)?.to_str().ok();
@@ -153,7 +193,7 @@ pub(super) async fn probe(address: &str) -> Option<ProbedNode> {
     Some(ProbedNode {
         cluster_id: text(header::CLUSTER_ID)?.to_owned(),
         replaces: replaces.split(',').map(|id| id.trim().to_owned()).collect(),
-        is_standby: text(header::NODE_STATE) == Some("standby"),
-        may_serve: text(header::NODE_STATE).is_none(),
+        state: text(header::NODE_STATE).map(str::to_owned),
+        revision: text(header::REVISION)?.parse().ok()?,
     })
 }

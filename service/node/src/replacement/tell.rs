@@ -219,7 +219,7 @@ impl Fence<'_> {
             && probe(address_of(endpoint)).await.is_some_and(|node| {
                 let is_related =
                     node.cluster_id == self.old.cluster_id || node.replaces.contains(&self.old.cluster_id);
-                node.may_serve && is_related && Some(node.cluster_id) != self.service.cluster_id()
+                node.may_serve() && is_related && Some(node.cluster_id) != self.service.cluster_id()
             })
     }
 
@@ -236,7 +236,7 @@ impl Fence<'_> {
                 Err(Some(error)) if error.code() == Some(ErrorCode::InvalidField) => REJECTED_PAUSE,
                 Err(Some(error)) => {
                     // An administrator may have retired it, which the rejection does not show.
-                    let may_serve = probe(address_of(endpoint)).await.is_none_or(|node| node.may_serve);
+                    let may_serve = probe(address_of(endpoint)).await.is_none_or(|node| node.may_serve());
                     if may_serve && unretired.borrow().is_some() {
                         self.report(endpoint, &error.to_string()).await;
                     } else {

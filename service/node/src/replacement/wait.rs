@@ -8,6 +8,7 @@ use holdfast_core::domain::{Command, OperatingCommand};
 use holdfast_core::limits::QUIET_MS_MAX;
 use holdfast_raft::OldLeases;
 use holdfast_runtime::seeded_bugs::{SeededBug, active};
+use holdfast_storage::data_dir::DataDir;
 
 use crate::service::{Service, ServiceError};
 
@@ -73,6 +74,13 @@ impl QuietPeriod {
         let (period_ms, reason) = all.max_by_key(|(ms, _)| *ms).unwrap_or_default();
         Quiet { period_ms, reason }
     }
+}
+
+/// Returns whether a successor's quiet period may have ended since this node last wrote to its log. Blocks briefly.
+pub(crate) fn may_be_outwaited(data: &DataDir) -> bool {
+    let has_served = data.identity().cluster_id.is_some() && data.restored().is_ok_and(|it| it.is_none());
+    let is_recent = |idle: Duration| idle < Duration::from_millis(RECORDED_MS_MIN);
+    has_served && !data.log_idle_time().is_some_and(is_recent)
 }
 
 impl Service {

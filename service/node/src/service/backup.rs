@@ -136,14 +136,7 @@ impl BackupReader<'_> {
                 }
                 Ok(())
             };
-            export.read(|view| {
-                crate::backup::etcd::export(
-                    view,
-                    &namespace,
-                    manifest.access.as_deref().unwrap_or_default(),
-                    out,
-                )
-            })
+            export.read(|view| crate::backup::etcd::export(view, &namespace, manifest, out))
         })
         .await
     }
@@ -244,10 +237,11 @@ fn pack<P>(
     service.raft.export(|export| {
         let Some(mut manifest) = Manifest::of(export, service.node_id, stale) else { return Ok(()) };
         manifest.encrypted_at_rest |= standby.is_some() && service.data.keys().has_file();
+        let own_address = standby.as_ref().map(|_| service.config.api_advertised.clone());
         manifest.standby = standby;
         manifest.addresses = Some(NodeAddresses {
             voters: service.raft.voter_addresses(),
-            standbys: Vec::from_iter(service.raft.standby_addresses()),
+            standbys: service.raft.standby_addresses().into_iter().chain(own_address).collect(),
         });
         manifest.access = Some(service.config.access_mode.as_str().to_owned());
         let revision = manifest.revision;

@@ -101,6 +101,10 @@ impl Operation for Operate {
     async fn execute(&self, leader: &Service, requester: &Requester) -> Result<Self::Output> {
         leader.check_privilege(&self.identity, requester, Need::Admin)?;
         leader.check_cluster_id(&self.cluster_id)?;
+        if let (OperatingCommand::Quiet { .. }, Some(rival)) = (self.command, leader.findings.rival()) {
+            let detail = format!("this cluster {rival}; nothing was changed");
+            return Err(ServiceError::Cluster(ClusterRefusal::MembershipChanged(None), detail));
+        }
         let applied = Box::pin(leader.raft.operate(Command::Operate(self.command))).await;
         let applied = applied.map_err(|error| ServiceError::of_proposal(error, false))?;
         applied.outcome?;

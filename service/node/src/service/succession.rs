@@ -117,7 +117,11 @@ impl Service {
             succession.compare(&notice.successor.cluster_id, &notice.cluster_id, rank, self.revision())
         });
         let is_outranked = standing == Some(Ordering::Less);
-        view.outranks = standing == Some(Ordering::Greater) && self.node_state().is_none();
+        view.outranks =
+            standing == Some(Ordering::Greater) && matches!(self.node_state(), None | Some("no-leader"));
+        if self.raft.is_standby() && self.cluster_id().as_ref() == Some(&notice.cluster_id) {
+            self.following.note_successor(notice.successor.api.clone().filter(|api| is_address(api)));
+        }
         let is_named = |own: &String| !self.raft.is_standby() && (*own == notice.cluster_id || is_outranked);
         let Some(own) = self.cluster_id().filter(is_named) else { return self.revised(view) };
 
@@ -156,8 +160,9 @@ impl Service {
     /// Returns why this node grants no locks, for the header `Node-State`.
     pub fn node_state(&self) -> Option<&'static str> {
         match self.drain.serving() {
-            Serving::Member | Serving::Stalled => None,
+            Serving::Member | Serving::Stalled => (!self.raft.is_in_service()).then_some("no-leader"),
             Serving::Standby => Some("standby"),
+            _ if self.lineage().succession.successor.is_some() => Some("replaced"),
             Serving::Isolated
             | Serving::Retired
             | Serving::Removed

@@ -57,6 +57,8 @@ pub(crate) struct Appending(());
 
 #[derive(Default)]
 struct Progress {
+    /// The API address in the last notice that the primary is replaced. Anyone can send one, so it gets no token.
+    notifier: Option<String>,
     /// The state has every write that the primary acknowledged before this time.
     complete_as_of: Option<Timestamp>,
     /// The same on the monotonic clock, unless it is from an earlier process.
@@ -94,6 +96,14 @@ impl Default for Following {
 }
 
 impl Following {
+    /// Remembers the sender of a notice, which a forced switch asks first.
+    pub(crate) fn note_successor(&self, api: Option<String>) {
+        self.progress.send_if_modified(|progress| {
+            progress.notifier = api;
+            false
+        });
+    }
+
     /// Makes the standby look for the successor of its primary at this API address too, even if it must give writes up for that.
     pub(crate) fn expect_to_join(&self, api: String, token: Option<String>) {
         self.progress.send_modify(|progress| {

@@ -14,6 +14,7 @@ use holdfast_runtime::pki;
 use super::start_over::ask;
 use crate::auth::retire_secret;
 use crate::config::StandbyConfig;
+use crate::replacement::probe;
 use crate::service::Service;
 
 /// The timeout of a handover. It allows for an election.
@@ -133,7 +134,7 @@ pub(super) fn way_to_join(service: &Service, config: &StandbyConfig) -> Option<S
     Some(StandbyConfig { endpoints, client, ..config.clone() })
 }
 
-/// Returns the endpoints of the primary and of the other standbys at which a cluster has a quorum and is not retired.
+/// Returns the endpoints of the primary, of the other standbys and of a restored successor at which a cluster has a quorum and is not retired.
 pub(super) async fn serving_endpoints(service: &Service, config: &StandbyConfig) -> Vec<String> {
     let serves = async |endpoint: String| {
         let client = config.client_at(&endpoint, ASK_TIMEOUT).ok()?;
@@ -146,7 +147,13 @@ pub(super) async fn serving_endpoints(service: &Service, config: &StandbyConfig)
     };
     let standbys = service.raft.standby_addresses().into_iter().map(|api| config.url_of(&api));
     let known: BTreeSet<_> = all_endpoints(service, config).into_iter().chain(standbys).collect();
-    join_all(known.into_iter().map(serves)).await.into_iter().flatten().collect()
+    let restored = async {
+        let api = service.following.progress.borrow().notifier.clone()?;
+        let node = probe(&api).await?;
+        (node.may_serve() && node.replaces.contains(&service.cluster_id()?)).then(|| config.url_of(&api))
+    };
+    let (serving, restored) = tokio::join!(join_all(known.into_iter().map(serves)), restored);
+    BTreeSet::from_iter(serving.into_iter().flatten().chain(restored)).into_iter().collect()
 }
 
 /// Returns whether an active primary confirms a new poll. That uses an open connection, which can work although new ones fail.

@@ -251,8 +251,8 @@ fn headers() -> Value {
             json!("5b1d, 9c0e"),
         ),
         header::NODE_STATE: header(
-            "Present on a node that grants no locks: a standby, or a member that is retired, removed, stopping or without a quorum.",
-            text("^(standby|out-of-service)$"),
+            "Present on a node that grants no locks: a standby, a member of a cluster that has a successor, one that has no leader for the moment, or one that is retired, removed, stopping or cut off.",
+            text("^(standby|replaced|no-leader|out-of-service)$"),
             json!("standby"),
         ),
         header::SERVED_BY: header(

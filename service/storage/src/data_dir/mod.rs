@@ -226,6 +226,12 @@ pub struct DataDir {
 }
 
 impl DataDir {
+    /// Returns the time since a file of the log was last changed, by the wall clock. Opening the log changes one.
+    pub fn log_idle_time(&self) -> Option<std::time::Duration> {
+        let files = fs::read_dir(self.root.join(LOG)).ok()?;
+        files.filter_map(|file| file.ok()?.metadata().ok()?.modified().ok()).max()?.elapsed().ok()
+    }
+
     /// Locks and checks the directory `root`, and removes the leftovers of crashes. Initializes an empty directory
     /// for a new node named `name`.
     ///

@@ -182,8 +182,8 @@ async fn a_restore_does_not_silently_replace_encrypted_data_with_plaintext() -> 
 }
 
 #[tokio::test]
-async fn a_restore_without_the_old_key_warns_and_its_repetition_with_the_key_reads_the_old_data() -> Result<()>
-{
+async fn a_restore_without_the_old_key_needs_a_quiet_period_and_its_repetition_reads_the_old_data()
+-> Result<()> {
     let file = KeyFile::with(&[1])?;
     let mut cluster = Cluster::start_with(1, &file.options()).await?;
     wait_complete(&cluster, 1).await?;
@@ -195,6 +195,8 @@ async fn a_restore_without_the_old_key_warns_and_its_repetition_with_the_key_rea
     let shell = Shell::without_endpoint()?;
     let dir = cluster.nodes()[0].data_dir().display().to_string();
     let restore = ["restore", &backup, "--data-dir", &dir, "--force", "--quiet-period=auto", "--plaintext"];
+    let unchosen = shell.refusal(2, &[&restore[..5], &["--plaintext"]].concat())?;
+    ensure!(unchosen.contains("needs another key"), "{unchosen}");
     let blind = shell.run(&restore)?;
     let warning = String::from_utf8(blind.stderr)?;
     ensure!(blind.status.success() && warning.contains("repeat the restore with the old key"), "{warning}");

@@ -229,6 +229,19 @@ async fn a_damaged_snapshot_is_rejected_and_leaves_nothing() -> Result<()> {
 
 #[tokio::test]
 #[ignore = "needs an outside program: make test-all"]
+async fn a_snapshot_of_holdfast_is_restored_beside_its_source_only_as_a_copy() -> Result<()> {
+    let cluster = Cluster::start_with(1, &NodeOptions::default().with_etcd()).await?;
+    cluster.wait_etcd().await?;
+    let files = Scratch::durable()?;
+    let [file, data] = ["snapshot.db", "data"].map(|name| files.path().join(name).display().to_string());
+    save(cluster.nodes()[0].etcd_address(), Path::new(&file)).await?;
+    let shell = Shell::without_endpoint()?;
+    ensure!(shell.refusal(4, &["restore", &file, "--data-dir", &data, "--move"])?.contains("still runs"));
+    shell.text(&["restore", &file, "--data-dir", &data, "--copy"]).map(drop)
+}
+
+#[tokio::test]
+#[ignore = "needs an outside program: make test-all"]
 async fn a_restored_lease_belongs_to_those_who_may_write_its_keys() -> Result<()> {
     let source = Scratch::new()?;
     let files = Scratch::durable()?;

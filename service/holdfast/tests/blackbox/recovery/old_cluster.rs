@@ -4,10 +4,13 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use holdfast_api::client::Client;
+use holdfast_api::operating::{OperatingChange, OperatingRequest};
 use holdfast_tests::harness::{AccessMode, Cluster, NodeOptions, Polled, Scratch, Security, Shell, poll};
 
 use super::quiet::back_up;
-use super::{NAMESPACE, Successor, TIMEOUT, check_value, client, impatient, put, refusal, rejected, run};
+use super::{
+    NAMESPACE, Successor, TIMEOUT, check_value, client, cluster_id, impatient, put, refusal, rejected, run,
+};
 
 async fn wait_health(node: &Client, text: &str) -> Result<()> {
     let shown = poll(text, TIMEOUT, async || {
@@ -27,16 +30,79 @@ async fn a_restore_on_one_member_is_refused_while_the_others_run_and_so_is_its_f
     let dir = cluster.nodes()[2].data_dir().display().to_string();
     let shell = Shell::without_endpoint()?;
     let restore = ["restore", &file, "--data-dir", &dir, "--force"];
-    ensure!(refusal(&shell, 4, &restore).await?.contains("2 of its 3 voters respond"));
+    ensure!(refusal(&shell, 4, &restore).await?.contains("still runs"));
 
-    cluster.node_mut(1).kill()?;
+    cluster.kill_all()?;
     run(&shell, &restore).await?;
+    cluster.node_mut(0).start()?;
     cluster.node_mut(1).start()?;
     check_value(&client(&cluster)?, "key", "after the backup").await?;
     let node = cluster.node_mut(2);
     node.start()?;
     ensure!(node.wait_exit(TIMEOUT).await?.code() == Some(4) && node.log_tail().contains("still runs"));
-    check_value(&client(&cluster)?, "key", "after the backup").await
+    check_value(&client(&cluster)?, "key", "after the backup").await?;
+
+    // A supervisor repeats the start, also while the others are down.
+    cluster.kill_all()?;
+    let node = cluster.node_mut(2);
+    node.start()?;
+    ensure!(node.wait_exit(TIMEOUT).await?.code() == Some(4) && node.log_tail().contains("is repeated"));
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_restore_is_refused_beside_a_cluster_whose_members_have_changed() -> Result<()> {
+    let mut cluster = Cluster::start(2).await?;
+    let scratch = Scratch::new()?;
+    let file = back_up(&cluster, &scratch).await?;
+    for _ in 0..2 {
+        let added = cluster.start_another(&NodeOptions::default()).await?;
+        cluster.add_voter(added).await?;
+    }
+    cluster.node_mut(0).kill()?;
+    put(&Client::new([cluster.nodes()[1].api_url()])?, "key", "later").await?;
+    let dir = scratch.path().join("drill").display().to_string();
+    let refused = refusal(&Shell::without_endpoint()?, 4, &["restore", &file, "--data-dir", &dir]).await?;
+    ensure!(refused.contains("still runs"), "{refused}");
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_recovery_is_refused_while_a_member_with_more_writes_responds() -> Result<()> {
+    let mut cluster = Cluster::start(3).await?;
+    let id = cluster_id(&client(&cluster)?).await?;
+    cluster.node_mut(2).kill()?;
+    put(&client(&cluster)?, "key", "later").await?;
+    let newer = Client::new([cluster.nodes()[0].api_url()])?;
+    check_value(&newer, "key", "later").await?;
+    cluster.node_mut(1).kill()?;
+    let dir = cluster.nodes()[2].data_dir().display().to_string();
+    let shell = Shell::without_endpoint()?;
+    // It is refused at all times, first because that member still has a leader.
+    let refused = poll("the reason", TIMEOUT, async || {
+        match refusal(&shell, 4, &["recover", "--data-dir", &dir, "--cluster-id", &id]).await {
+            Ok(text) if text.contains("still runs") => Polled::NotYet(text),
+            other => Polled::Ready(other),
+        }
+    });
+    ensure!(refused.await??.contains("has writes that this data lacks"));
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_move_over_data_that_has_served_waits_for_its_leases() -> Result<()> {
+    let mut cluster = Cluster::start(1).await?;
+    let scratch = Scratch::new()?;
+    let file = back_up(&cluster, &scratch).await?;
+    let _held = client(&cluster)?.lock(NAMESPACE, "job").ttl(Duration::from_secs(900)).acquire().await?;
+    cluster.node_mut(0).kill()?;
+    let dir = cluster.nodes()[0].data_dir().display().to_string();
+    for _ in 0..2 {
+        let restore = ["restore", &file, "--data-dir", &dir, "--force", "--move"];
+        let text = run(&Shell::without_endpoint()?, &restore).await?;
+        ensure!(text.contains("in the first 15m0s"), "{text}");
+    }
+    Ok(())
 }
 
 #[tokio::test]
@@ -143,6 +209,10 @@ async fn a_backup_alone_retires_no_cluster_and_grants_no_lock_beside_it() -> Res
     put(&new, "key", "new").await?;
     wait_health(&new, "grants no lock").await?;
     rejected(impatient(&new).lock(NAMESPACE, "job").acquire().await, "quiet-period")?;
+    let end = OperatingRequest::new(cluster_id(&new).await?, OperatingChange::EndQuietPeriod);
+    ensure!(
+        new.change_operating_state(&end).await.is_err_and(|it| it.to_string().contains("grants no lock"))
+    );
     old.admin()?.lock(NAMESPACE, "job").acquire().await?;
     Ok(())
 }

@@ -6,6 +6,7 @@ mod following;
 mod interrupted;
 mod lost_writes;
 mod mistakes;
+mod restores;
 mod rivals;
 pub(super) mod switchover;
 
