@@ -29,8 +29,9 @@ use std::time::Duration;
 
 use crate::lock_run::timing::boot_ms;
 use clap::Args;
+use futures_util::FutureExt as _;
 use holdfast_api::claims::{ClaimMode, ContestKind};
-use holdfast_api::client::{Client, Lost, Session};
+use holdfast_api::client::{Client, LockGuard, Lost, Session};
 use holdfast_api::config::WriteGuard;
 use holdfast_api::duration;
 use holdfast_runtime::exit::{ExitReason, Fatal};
@@ -363,6 +364,9 @@ async fn execute(run: &LockRun<'_>) -> Result<u8, RunError> {
             RunExit::Lost,
             format!("{} was held for --max-hold; the command was terminated", run.what()),
         ))
+    } else if matches!(end, RunOutcome::Command { .. }) && Box::pin(was_taken(&session, &guard)).await {
+        let reason = format!("lost {}: another client released it while the command ran", run.what());
+        Err(RunError::new(RunExit::Lost, format!("{reason}\n  next:  {}", run.holder_advice())))
     } else {
         exit_code_of(run, &end)
     };
@@ -382,6 +386,13 @@ async fn execute(run: &LockRun<'_>) -> Result<u8, RunError> {
         ));
     }
     outcome
+}
+
+/// Returns whether the lock was released by force since the last keepalive. A short command has none.
+async fn was_taken(session: &Session, guard: &LockGuard) -> bool {
+    // The lease has lasted, so the command's own result stands if the cluster does not respond.
+    drop(tokio::time::timeout(LOST_RELEASE_TIMEOUT, session.renew()).await);
+    matches!(guard.lost().now_or_never(), Some(Lost::SessionEnded | Lost::ClaimEnded))
 }
 
 /// Converts the outcome to the command's exit code, or to an error.

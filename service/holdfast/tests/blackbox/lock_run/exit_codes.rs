@@ -96,6 +96,23 @@ async fn a_force_released_lock_is_121_and_the_command_is_dead() -> Result<()> {
 }
 
 #[tokio::test]
+async fn so_is_a_forced_release_that_no_keepalive_has_shown() -> Result<()> {
+    let (cluster, program) = one_node().await?;
+    let script = "trap 'exit 0' USR1; echo $$ $HOLDFAST_FENCING_TOKEN; while :; do sleep 0.1; done";
+    let mut run = program.start(["short", "--ttl", "1h", "--", "sh", "-c", script])?;
+    let line = run.line().await?;
+    let (pid, token) = line.split_once(' ').context("two words")?;
+    let request = ForceReleaseRequest { fencing_token: token.parse()?, reason: "test".to_owned(), now: true };
+    Client::new(cluster.endpoints())?.force_release("default", "short", &request).await?;
+    rustix::process::kill_process(
+        rustix::process::Pid::from_raw(pid.parse()?).context("a process")?,
+        Signal::USR1,
+    )?;
+    ensure!(run.exit_code().await? == 121);
+    Ok(())
+}
+
+#[tokio::test]
 #[ignore = "slow: make test-all"]
 async fn an_unavailable_cluster_is_122() -> Result<()> {
     let closed = PortReservation::take(1)?.release()?;
