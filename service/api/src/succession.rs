@@ -124,6 +124,9 @@ pub struct ReplacedView {
     /// If the responding cluster has served until lately, the time after which all of its leases have run out.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub leases_end_in_ms: Option<u64>,
+    /// Otherwise, the same for the leases that it may have granted before the node's start.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub earlier_leases_end_in_ms: Option<u64>,
 }
 
 /// A request to name the successor of a cluster. Standbys send it.

@@ -23,6 +23,8 @@ use crate::Handle;
 const WINDOW: Duration = Duration::from_secs(2);
 /// A time without any request that is this long is an outage. A standby that follows polls several times in it.
 const ISOLATION_MIN: Duration = Duration::from_secs(3);
+/// The longest time between two calls of a member that runs.
+const REDIAL_MAX: Duration = Duration::from_secs(5);
 /// A standby counts for this long after it was last seen, in replicated milliseconds. It may be cut off, and still be promoted.
 const STANDBY_COUNTS_MS: u64 = 7 * 24 * 3_600_000;
 /// The interval at which the time of a standby that follows is recorded again.
@@ -44,6 +46,8 @@ struct Times {
     served_at: Option<Instant>,
     /// Whether this process began after a long downtime, and has not finished its first wait.
     was_down: bool,
+    /// The last call from an unknown member of a cluster that this one has replaced.
+    called_by_old_member_at: Option<Instant>,
 }
 
 impl Times {
@@ -73,6 +77,16 @@ impl Handle {
     /// Returns whether the cluster has a leader with a quorum, as far as this node knows.
     pub fn is_in_service(&self) -> bool {
         self.inner.fencing.0.lock().in_service_until.is_some_and(|until| Instant::now() <= until)
+    }
+
+    /// Records the call of a member that a replaced cluster has got since the data of this one was written.
+    pub(crate) fn note_old_member(&self) {
+        self.inner.fencing.0.lock().called_by_old_member_at = Some(Instant::now());
+    }
+
+    /// Returns whether such a member still calls. Its address is unknown, so no notice reaches it.
+    pub fn is_called_by_old_member(&self) -> bool {
+        self.inner.fencing.0.lock().called_by_old_member_at.is_some_and(|at| at.elapsed() < REDIAL_MAX)
     }
 
     /// Records that this node was down for long enough that a restored successor may have begun to grant locks.

@@ -162,7 +162,7 @@ enum Command {
     /// along with their claims and ephemeral keys, so no lock is held afterwards. No revision
     /// or fencing token is issued twice, except with --move if the old cluster has gone on.
     /// Static tokens are suspended until `holdfast access token resume`.
-    /// Give --quiet-period, or a lock can be granted while its old holder is still working.
+    /// It refuses while the old cluster runs, and grants no lock until the old leases have run out.
     ///
     /// Start the node with `holdfast serve`, then start the other nodes on empty data
     /// directories and add them with `holdfast cluster add --wait`.
@@ -170,13 +170,13 @@ enum Command {
     Restore(RestoreArgs),
     /// Make a new cluster from a surviving member of one that has lost its quorum for good
     ///
-    /// Stop all members first: it refuses while a majority of the voters responds.
+    /// Stop all members first: it refuses while the cluster runs.
     /// Without --cluster-id, it reports how new the data is.
     /// Run it with that flag on the member with the newest data, and with --set-aside on each of
     /// the others. The old data is kept in PATH.before-restore-N.
     ///
     /// Like a restore, it ends all sessions and raises the fencing tokens. Unlike one, it keeps
-    /// a member's static tokens valid, and its quiet period defaults to auto.
+    /// a member's static tokens valid.
     #[command(verbatim_doc_comment)]
     Recover(RecoverArgs),
     /// Switch to a standby, which `holdfast serve --standby-of` runs in another region

@@ -58,6 +58,7 @@ pub fn restore(
     }
     let mut replaced = ReplacedData::of(request);
     if replaced.lacks_key && request.quiet.is_none() {
+        request.check_encryption(was_encrypted)?;
         return Err(RestoreError::OldKeyMissing);
     }
     let source = backup.as_ref().filter(|_| request.kind != RestoreKind::Copy);

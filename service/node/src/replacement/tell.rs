@@ -55,13 +55,18 @@ impl Findings {
         self.retired.lock().contains(cluster_id)
     }
 
-    /// Returns the reason why another cluster may serve beside this one, if one was reached and not retired.
-    pub(crate) fn rival(&self) -> Option<String> {
-        self.rivals.lock().values().next().cloned()
-    }
-
     pub(crate) fn overlap(&self) -> Option<String> {
         self.overlap.lock().clone()
+    }
+}
+
+impl Service {
+    /// Returns the reason why another cluster may serve beside this one, if one was met and not retired.
+    pub(crate) fn rival(&self) -> Option<String> {
+        const CALLED: &str = "grants no lock: a member that its backup does not know calls from the cluster that it has replaced, \
+                              which may still serve; stop that cluster, or stop this one and add the node to that";
+        let reached = self.findings.rivals.lock().values().next().cloned();
+        reached.or_else(|| self.raft.is_called_by_old_member().then(|| CALLED.to_owned()))
     }
 }
 
@@ -177,6 +182,11 @@ impl Fence<'_> {
         if let Some(ms) = value.leases_end_in_ms.filter(|_| self.is_forced()) {
             self.wait_for_leases(ms).await;
         }
+        // They may have run out long ago, so they show no overlap.
+        let is_quiet = self.service.operating_view().quiet_remaining_ms > 0;
+        if let Some(ms) = value.earlier_leases_end_in_ms.filter(|_| self.is_forced() && is_quiet) {
+            self.service.stay_quiet_for(ms).await;
+        }
         if value.outranks {
             self.report(endpoint, "its first revision is higher, so stop or retire this cluster instead")
                 .await;
@@ -234,17 +244,16 @@ impl Fence<'_> {
                 }
                 // The address leads to another cluster.
                 Err(Some(error)) if error.code() == Some(ErrorCode::InvalidField) => REJECTED_PAUSE,
-                Err(Some(error)) => {
-                    // An administrator may have retired it, which the rejection does not show.
+                Err(rejection) => {
+                    // An administrator may have retired it, which neither a rejection nor a 503 shows.
                     let may_serve = probe(address_of(endpoint)).await.is_none_or(|node| node.may_serve());
-                    if may_serve && unretired.borrow().is_some() {
-                        self.report(endpoint, &error.to_string()).await;
-                    } else {
+                    if !may_serve || unretired.borrow().is_none() {
                         self.clear_report(endpoint);
+                    } else if let Some(error) = &rejection {
+                        self.report(endpoint, &error.to_string()).await;
                     }
-                    REJECTED_PAUSE
+                    if rejection.is_some() { REJECTED_PAUSE } else { UNSETTLED_PAUSE }
                 }
-                Err(None) => UNSETTLED_PAUSE,
             };
             // A node that has restarted meanwhile waits only briefly, so the rejection of its last run does not count.
             drop(timeout(pause, unretired.wait_for(Option::is_none)).await);

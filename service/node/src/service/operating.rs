@@ -101,7 +101,7 @@ impl Operation for Operate {
     async fn execute(&self, leader: &Service, requester: &Requester) -> Result<Self::Output> {
         leader.check_privilege(&self.identity, requester, Need::Admin)?;
         leader.check_cluster_id(&self.cluster_id)?;
-        if let (OperatingCommand::Quiet { .. }, Some(rival)) = (self.command, leader.findings.rival()) {
+        if let (OperatingCommand::Quiet { .. }, Some(rival)) = (self.command, leader.rival()) {
             let detail = format!("this cluster {rival}; nothing was changed");
             return Err(ServiceError::Cluster(ClusterRefusal::MembershipChanged(None), detail));
         }

@@ -57,8 +57,7 @@ impl Service {
             .chain(self.setting_problems())
             .chain(self.member_warnings())
             .chain(
-                self.findings
-                    .rival()
+                self.rival()
                     .map(|detail| MemberProblem::new(self.api_node_id(), "predecessor".to_owned(), detail)),
             )
             .collect()

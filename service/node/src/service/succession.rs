@@ -2,6 +2,7 @@
 
 use std::cmp::Ordering;
 use std::sync::Arc;
+use std::time::Duration;
 
 use holdfast_api::operating::OperatingView;
 use holdfast_api::succession::{
@@ -145,14 +146,17 @@ impl Service {
             }
         }
         view.retired = view.needs_handover.is_none();
-        view.leases_end_in_ms = self.leases_end_in_ms().await;
+        match self.raft.since_service() {
+            Some(since) => view.leases_end_in_ms = self.leases_end_in_ms(since).await,
+            None => view.earlier_leases_end_in_ms = self.leases_end_in_ms(self.following.uptime()).await,
+        }
         self.revised(view)
     }
 
-    /// Returns the time until the leases that this node has granted have run out, if its cluster has ended for good.
-    async fn leases_end_in_ms(&self) -> Option<u64> {
+    /// Returns the time until a lease that was renewed this long ago has run out, if this node's cluster has ended for good.
+    async fn leases_end_in_ms(&self, since: Duration) -> Option<u64> {
         let has_ended = self.is_replaced() || self.raft.is_removed();
-        let since_ms = u64::try_from(self.raft.since_service().filter(|_| has_ended)?.as_millis()).ok()?;
+        let since_ms = u64::try_from(since.as_millis()).ok().filter(|_| has_ended)?;
         let longest = async || self.known_leases().await.map(|leases| leases.longest_ms());
         self.last_lease_ms.get_or_try_init(longest).await.ok()?.checked_sub(since_ms)
     }
@@ -179,7 +183,7 @@ impl Service {
                 | Command::AcquireSet(_)
                 | Command::Lock(LockCommand::Acquire { .. } | LockCommand::AcquireProvisionally { .. })
         );
-        if is_claim && self.findings.rival().is_some() {
+        if is_claim && self.rival().is_some() {
             return Err(
                 Rejection::Quiet { remaining_ms: self.operating_view().quiet_remaining_ms.max(1) }.into()
             );

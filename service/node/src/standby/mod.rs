@@ -96,6 +96,11 @@ impl Default for Following {
 }
 
 impl Following {
+    /// Returns the time since this node's start.
+    pub(crate) fn uptime(&self) -> std::time::Duration {
+        self.started.elapsed()
+    }
+
     /// Remembers the sender of a notice, which a forced switch asks first.
     pub(crate) fn note_successor(&self, api: Option<String>) {
         self.progress.send_if_modified(|progress| {

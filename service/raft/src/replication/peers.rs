@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use holdfast_core::NodeId;
+use holdfast_core::domain::{Predecessor, Replacement};
 use holdfast_peer::address_book::AddressSource;
 use holdfast_peer::{CallChannel, Channel, FileSpec, HandshakeRejection, Hello, PeerPool, PeerService};
 use holdfast_runtime::seeded_bugs::{self, SeededBug};
@@ -304,6 +305,15 @@ impl PeerService for RaftPeers {
             Ok(false) => {}
             Ok(true) => return Err(HandshakeRejection::Removed),
             Err(_) => return Err(HandshakeRejection::NotAccepting),
+        }
+        let is_restored = |old: &Predecessor| old.replacement == Replacement::Restored;
+        if lineage
+            .succession
+            .predecessors
+            .iter()
+            .any(|old| old.cluster_id == hello.cluster_id && is_restored(old))
+        {
+            self.handle.note_old_member();
         }
         if hello.to != node {
             return Err(HandshakeRejection::WrongNode { actual: node });

@@ -60,6 +60,15 @@ async fn blocking(
         .await?
 }
 
+/// Makes a stopped node look as if it had been down for ten minutes.
+fn age_log(node: &Cluster) -> Result<()> {
+    let then = std::time::SystemTime::now() - Duration::from_secs(600);
+    for entry in std::fs::read_dir(node.nodes()[0].data_dir().join("log"))? {
+        std::fs::File::open(entry?.path())?.set_modified(then)?;
+    }
+    Ok(())
+}
+
 fn client(cluster: &Cluster) -> Result<Client> {
     Ok(Client::new(cluster.endpoints())?)
 }

@@ -9,7 +9,8 @@ use holdfast_tests::harness::{AccessMode, Cluster, NodeOptions, Polled, Scratch,
 
 use super::quiet::back_up;
 use super::{
-    NAMESPACE, Successor, TIMEOUT, check_value, client, cluster_id, impatient, put, refusal, rejected, run,
+    NAMESPACE, Successor, TIMEOUT, age_log, check_value, client, cluster_id, impatient, put, refusal,
+    rejected, run,
 };
 
 async fn wait_health(node: &Client, text: &str) -> Result<()> {
@@ -32,7 +33,8 @@ async fn a_restore_on_one_member_is_refused_while_the_others_run_and_so_is_its_f
     let restore = ["restore", &file, "--data-dir", &dir, "--force"];
     ensure!(refusal(&shell, 4, &restore).await?.contains("still runs"));
 
-    cluster.kill_all()?;
+    cluster.node_mut(0).kill()?;
+    cluster.node_mut(1).kill()?;
     run(&shell, &restore).await?;
     cluster.node_mut(0).start()?;
     cluster.node_mut(1).start()?;
@@ -43,7 +45,8 @@ async fn a_restore_on_one_member_is_refused_while_the_others_run_and_so_is_its_f
     check_value(&client(&cluster)?, "key", "after the backup").await?;
 
     // A supervisor repeats the start, also while the others are down.
-    cluster.kill_all()?;
+    cluster.node_mut(0).kill()?;
+    cluster.node_mut(1).kill()?;
     let node = cluster.node_mut(2);
     node.start()?;
     ensure!(node.wait_exit(TIMEOUT).await?.code() == Some(4) && node.log_tail().contains("is repeated"));
@@ -65,6 +68,26 @@ async fn a_restore_is_refused_beside_a_cluster_whose_members_have_changed() -> R
     let refused = refusal(&Shell::without_endpoint()?, 4, &["restore", &file, "--data-dir", &dir]).await?;
     ensure!(refused.contains("still runs"), "{refused}");
     Ok(())
+}
+
+#[tokio::test]
+async fn a_restored_node_grants_no_lock_while_a_later_member_of_the_old_cluster_calls() -> Result<()> {
+    let mut cluster = Cluster::start(1).await?;
+    let scratch = Scratch::new()?;
+    let file = back_up(&cluster, &scratch).await?;
+    for _ in 0..2 {
+        let added = cluster.start_another(&NodeOptions::default()).await?;
+        cluster.add_voter(added).await?;
+    }
+    let node = cluster.node_mut(0);
+    node.kill()?;
+    let dir = node.data_dir().display().to_string();
+    std::fs::remove_dir_all(&dir)?;
+    run(&Shell::without_endpoint()?, &["restore", &file, "--data-dir", &dir, "--quiet-period=0s"]).await?;
+    node.start()?;
+    let restored = Client::new([node.api_url()])?;
+    wait_health(&restored, "grants no lock").await?;
+    rejected(impatient(&restored).lock(NAMESPACE, "job").acquire().await, "quiet-period")
 }
 
 #[tokio::test]
@@ -164,7 +187,25 @@ async fn an_old_cluster_that_returns_is_retired_and_its_leases_lengthen_the_quie
 
     new.node_mut(0).start()?;
     wait_health(&client(&old)?, "retired: true").await?;
-    let new = client(&new)?;
+    wait_long_quiet_period(&client(&new)?).await
+}
+
+#[tokio::test]
+async fn so_do_those_of_an_old_cluster_that_is_retired_before_it_serves_again() -> Result<()> {
+    let mut old = Cluster::start(1).await?;
+    let scratch = Scratch::new()?;
+    let file = back_up(&old, &scratch).await?;
+    client(&old)?.lock(NAMESPACE, "job").ttl(Duration::from_secs(3_000)).acquire().await?.detach();
+    old.node_mut(0).kill()?;
+    let successor = Successor::new(NodeOptions::default())?;
+    run(&Shell::without_endpoint()?, &["restore", &file, "--data-dir", &successor.data_dir()]).await?;
+    let new = successor.start().await?;
+    age_log(&old)?;
+    old.node_mut(0).start()?;
+    wait_long_quiet_period(&client(&new)?).await
+}
+
+async fn wait_long_quiet_period(new: &Client) -> Result<()> {
     let lengthened = poll("a longer quiet period", TIMEOUT, async || {
         match new.cluster_health().await.map(|health| health.value.operating) {
             Ok(Some(state)) if state.quiet_remaining_ms > 2_900_000 => Polled::Ready(()),
@@ -215,4 +256,34 @@ async fn a_backup_alone_retires_no_cluster_and_grants_no_lock_beside_it() -> Res
     );
     old.admin()?.lock(NAMESPACE, "job").acquire().await?;
     Ok(())
+}
+
+#[tokio::test]
+async fn a_rival_that_rejects_the_admin_token_stops_counting_once_it_is_retired() -> Result<()> {
+    let old = Cluster::start_secure(1, AccessMode::Enforced).await?;
+    let scratch = Scratch::new()?;
+    let [file, token] = ["backup", "token"].map(|name| scratch.path().join(name).display().to_string());
+    run(&old.shell()?.with_env("HOLDFAST_TOKEN", old.security().admin_token()), &["backup", &file]).await?;
+    let mut successor = Successor::new(NodeOptions::default())?;
+    let restore = ["restore", &file, "--data-dir", &successor.data_dir(), "--ignore=primary"];
+    run(&Shell::without_endpoint()?, &restore).await?;
+    let other = Security::generate()?;
+    std::fs::copy(other.admin_token_file(), &token)?;
+    successor.node.secure(old.security(), AccessMode::Enforced);
+    successor.node.set_args(vec!["--admin-token-file".to_owned(), token]);
+    successor.node.start()?;
+    let new = Client::builder([successor.node.tls_url()]).tls(old.security().tls()?);
+    let new = new.token(other.admin_token()).build()?;
+    wait_health(&new, "grants no lock").await?;
+
+    let retire = OperatingRequest::new(cluster_id(&old.admin()?).await?, OperatingChange::Retire);
+    old.admin()?.change_operating_state(&retire).await?;
+    let end = OperatingRequest::new(cluster_id(&new).await?, OperatingChange::EndQuietPeriod);
+    let ended =
+        poll("the end of the quiet period", TIMEOUT, async || match new.change_operating_state(&end).await {
+            Ok(_) => Polled::Ready(()),
+            Err(error) => Polled::NotYet(error.to_string()),
+        });
+    ended.await?;
+    Ok(new.lock(NAMESPACE, "job").acquire().await.map(drop)?)
 }

@@ -142,7 +142,7 @@ async fn the_automatic_period_covers_the_sessions_of_the_replaced_directory() ->
 #[tokio::test]
 async fn a_recovery_from_an_etcd_snapshot_ends_its_leases_and_waits_for_them() -> Result<()> {
     let options = NodeOptions::default().with_etcd();
-    let old = Cluster::start_with(1, &options).await?;
+    let mut old = Cluster::start_with(1, &options).await?;
     old.wait_etcd().await?;
     let etcd = GrpcClient::plain(old.nodes()[0].etcd_address())?;
     let grant = LeaseGrantRequest { ttl: 900, id: 0 };
@@ -162,6 +162,7 @@ async fn a_recovery_from_an_etcd_snapshot_ends_its_leases_and_waits_for_them() -
 
     let successor = Successor::new(options)?;
     let old_id = cluster_id(&client(&old)?).await?;
+    old.node_mut(0).kill()?;
     let dir = successor.data_dir();
     let recover = ["recover", "--data-dir", &dir, "--cluster-id", &old_id, "--from-backup", &file];
     let text = run(&Shell::without_endpoint()?, &recover).await?;

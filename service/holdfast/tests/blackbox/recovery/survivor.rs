@@ -3,10 +3,10 @@
 use anyhow::{Result, ensure};
 use holdfast_api::client::Client;
 use holdfast_runtime::exit::ExitReason;
-use holdfast_tests::harness::{AccessMode, Cluster, Scratch, Shell};
+use holdfast_tests::harness::{AccessMode, Cluster, Polled, Scratch, Shell, poll};
 
 use super::standby::switchover::wait_ended;
-use super::{NAMESPACE, check_value, client, cluster_id, impatient, put, refusal, rejected, run};
+use super::{NAMESPACE, TIMEOUT, check_value, client, cluster_id, impatient, put, refusal, rejected, run};
 
 #[tokio::test]
 async fn a_survivor_keeps_every_entry_of_its_log_and_the_old_members_cannot_serve() -> Result<()> {
@@ -74,7 +74,7 @@ async fn a_recovery_is_refused_while_a_majority_of_the_old_voters_runs() -> Resu
 
     for flags in [&[][..], &["--from-backup", &backup], &["--force"]] {
         let error = refusal(&shell, 4, &[&recover, flags].concat()).await?;
-        ensure!(error.contains("2 of its 3 voters respond"), "{error}");
+        ensure!(error.contains("still runs, at"), "{error}");
     }
     run(&shell, &[&recover[..], &["--ignore=primary"]].concat()).await?;
 
@@ -96,6 +96,12 @@ async fn a_recovery_sees_running_voters_without_a_credential_and_ignores_a_minor
     let recover = ["recover", "--data-dir", &dir, "--cluster-id", &old_id];
     ensure!(refusal(&shell, 4, &recover).await?.contains("still runs"));
     cluster.node_mut(1).kill()?;
+    let url = format!("{}/v1/cluster", cluster.nodes()[2].api_url());
+    poll("the survivor to miss its quorum", TIMEOUT, async || match cluster.http().get(&url).send().await {
+        Ok(response) if response.headers().contains_key("Node-State") => Polled::Ready(()),
+        other => Polled::NotYet(format!("{other:?}")),
+    })
+    .await?;
     for attempt in ["first", "repeated"] {
         let printed = run(&shell, &recover).await?;
         ensure!(printed.contains("--config NODE.yaml"), "the {attempt} one advises an open start: {printed}");

@@ -117,7 +117,7 @@ async fn a_restore_in_the_old_region_never_replaces_the_successor() -> Result<()
         refusal(&shell, 4, &[&restore[..], &["--ignore=successor"]].concat()).await?.contains("still runs")
     );
     let forced = ["recover", "--data-dir", &dir, "--cluster-id", &old_id, "--force"];
-    ensure!(refusal(&shell, 4, &forced).await?.contains("has a successor, which runs at"));
+    ensure!(refusal(&shell, 4, &forced).await?.contains("has a successor, says the node at"));
     std::fs::remove_dir_all(&dir)?;
     run(&shell, &["restore", &file, "--data-dir", &dir, "--copy"]).await?;
     old.node_mut(0).start()?;
@@ -248,7 +248,7 @@ async fn no_source_is_recovered_while_its_cluster_or_an_unnoticed_successor_serv
     wait_caught_up(&client(&successor)?).await?;
     primary.node_mut(0).kill()?;
     run(&shell, &switchover(&successor.endpoints(), &["--force"])).await?;
-    check_refused(&sources, "has a successor, which runs at").await
+    check_refused(&sources, "has a successor, says the node at").await
 }
 
 #[tokio::test]

@@ -1,14 +1,12 @@
 //! A restore and a switch know of each other, and of the cluster that both replace.
 
-use std::time::{Duration, SystemTime};
-
 use anyhow::{Result, ensure};
 use holdfast_tests::harness::{Cluster, NodeOptions, Polled, Scratch, Shell, poll};
 
 use super::switchover::{check_returns_retired, following, switchover};
 use super::wait_cause;
 use crate::recovery::quiet::back_up;
-use crate::recovery::{Successor, TIMEOUT, client, refusal, run};
+use crate::recovery::{Successor, TIMEOUT, age_log, client, refusal, run};
 
 async fn check_refused(file: &str, scratch: &Scratch) -> Result<()> {
     let dir = scratch.path().join("restored").display().to_string();
@@ -76,8 +74,6 @@ async fn a_cluster_without_standbys_waits_for_a_notice_after_a_long_downtime() -
     let successor = Successor::new(NodeOptions::default())?;
     run(&Shell::without_endpoint()?, &["restore", &file, "--data-dir", &successor.data_dir()]).await?;
     let _restored = successor.start().await?;
-    for entry in std::fs::read_dir(old.nodes()[0].data_dir().join("log"))? {
-        std::fs::File::open(entry?.path())?.set_modified(SystemTime::now() - Duration::from_secs(600))?;
-    }
+    age_log(&old)?;
     check_returns_retired(&mut old).await
 }
