@@ -43,10 +43,14 @@ pub(crate) async fn run_steps(suite: &Suite) -> Result<()> {
     for (key, value) in [("app/color", "red"), ("app/color", "blue"), ("app/größe", "7")] {
         cluster.put(key, value).await?;
     }
+    let standby = suite.stage("a standby follows", start_standby(&cluster, &shell)).await?;
     suite.stage("a schedule writes encrypted backups and prunes them", schedule(kube, &shell)).await?;
     suite.step("the status and the metric report an unreachable store", unreachable(kube, &release)).await?;
     let restored = restore(&cluster, &shell, &release);
-    suite.step("the cluster is deleted, and a new one starts from the bucket", restored).await?;
+    suite
+        .step("the cluster is deleted, and is restored under its name, beside its standby", restored)
+        .await?;
+    standby.delete().await?;
     release.uninstall().await
 }
 
@@ -73,6 +77,23 @@ pub(crate) async fn start_store(kube: &Kube) -> Result<()> {
     )
     .await?;
     kube.wait("pod/s3", "condition=Ready", TIMEOUT).await
+}
+
+async fn start_standby(primary: &KubeCluster, shell: &UserShell) -> Result<KubeCluster> {
+    let create = ["access", "token", "create", "regions", "--role=admin", "--all-namespaces"];
+    let token = primary.holdfast(&create).await?.text()?;
+    let script = "kubectl get secret prod-tls -o 'jsonpath={.data.ca\\.crt}' | base64 -d > ca.crt\n\
+                  kubectl create secret generic primary --from-file=ca.crt --from-literal=token=";
+    shell.run(&format!("{script}{}", token.trim())).await?;
+    let key = |key| json!({ "name": "primary", "key": key });
+    let endpoint = format!("https://prod.{}.svc:7700", primary.kube.namespace());
+    let spec = json!({
+        "replicas": 1, "storage": { "size": "1Gi" }, "security": { "mode": "Enforced" },
+        "standby": { "endpoints": [endpoint], "caSecretRef": key("ca.crt"), "tokenSecretRef": key("token") },
+    });
+    let standby = KubeCluster::create(&primary.kube, "spare", &spec).await?;
+    primary.kube.wait(&standby.object(), "condition=Following", TIMEOUT).await?;
+    Ok(standby)
 }
 
 /// Runs the examples of a section against the test's server, with further placeholders replaced.
@@ -212,7 +233,7 @@ async fn restore(cluster: &KubeCluster, shell: &UserShell, release: &HelmRelease
     let token_before = cluster.token(LOCK).await?;
     kube.delete(SCHEDULE).await?;
     cluster.delete().await?;
-    kube.kubectl(&["delete", "persistentvolumeclaims", "--all"]).await?;
+    kube.delete("persistentvolumeclaims/data-prod-0").await?;
     exports(kube, release, None).await?;
     let stored = list(kube).await?;
     ensure!(stored == kept, "the bucket has {stored:?}, not {kept:?}");
@@ -220,12 +241,16 @@ async fn restore(cluster: &KubeCluster, shell: &UserShell, release: &HelmRelease
     follow(
         shell,
         examples::RECOVER,
-        &[("url: URL", &format!("url: {}", last.url)), ("SHA256", &last.sha256)],
+        &[("url: URL", &format!("url: {}", last.url)), ("SHA256", &last.sha256), ("recovered", "prod")],
     )
     .await?;
-    let restored = KubeCluster::named(kube, "recovered");
-    restored.settled().await?;
+    let restored = KubeCluster::named(kube, "prod");
+    let id = restored.settled().await?.cluster_id.context("it has no ID")?;
     let keys_after = keys(&restored).await?;
+    let status = restored.holdfast(&["cluster", "status", "-o", "json"]).await?.text()?;
+    let quiet_ms = serde_json::from_str::<Value>(&status)?["operating"]["quiet_remaining_ms"].as_u64();
+    ensure!(quiet_ms > Some(300_000), "the quiet period is too short: {status}");
+    restored.holdfast(&["cluster", "resume", "--cluster-id", &id]).await?.text()?;
     let token_after = restored.token(LOCK).await?;
     ensure!(
         keys_after == keys_before && keys_after.as_array().map(Vec::len) == Some(2),

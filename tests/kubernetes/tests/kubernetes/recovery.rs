@@ -192,6 +192,8 @@ async fn from_survivor(suite: &Suite, cluster: &KubeCluster, shell: &UserShell) 
 }
 
 async fn from_backup(suite: &Suite, cluster: &KubeCluster, shell: &UserShell) -> Result<()> {
+    // Without it, the quiet period after a backup is ten minutes.
+    cluster.holdfast(&["cluster", "max-ttl", &format!("{}s", LEASE.as_secs() + 1)]).await?.text()?;
     let holder = hold(cluster, "second").await?;
     cluster.put("saved", "yes").await?;
     cluster.holdfast(&["access", "token", "create", "leaked", "--role=user"]).await?.text()?;
