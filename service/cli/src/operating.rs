@@ -155,6 +155,10 @@ pub(crate) async fn resume(cluster: &ClusterClient, args: &ResumeArgs, format: F
             "use that cluster; if it is lost, stop these members and run `holdfast recover` on one of them";
         return Err(cluster.refused(ExitReason::Conflict, WHAT, &why, advice));
     }
+    if let Some(rival) = health.problems.iter().find(|problem| problem.cause == "predecessor") {
+        let why = format!("it {}; nothing was changed", printable(&rival.detail));
+        return Err(cluster.refused(ExitReason::Conflict, WHAT, &why, "end one of the two clusters first"));
+    }
     let state = health.operating.unwrap_or_default();
     // The status is that of one node, which may lag behind a retirement.
     let is_retired =

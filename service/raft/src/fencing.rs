@@ -47,7 +47,7 @@ struct Times {
     /// Whether this process began after a long downtime, and has not finished its first wait.
     was_down: bool,
     /// The last call from an unknown member of a cluster that this one has replaced.
-    called_by_old_member_at: Option<Instant>,
+    old_member: Option<(NodeId, Instant)>,
 }
 
 impl Times {
@@ -80,13 +80,14 @@ impl Handle {
     }
 
     /// Records the call of a member that a replaced cluster has got since the data of this one was written.
-    pub(crate) fn note_old_member(&self) {
-        self.inner.fencing.0.lock().called_by_old_member_at = Some(Instant::now());
+    pub(crate) fn note_old_member(&self, member: NodeId) {
+        self.inner.fencing.0.lock().old_member = Some((member, Instant::now()));
     }
 
-    /// Returns whether such a member still calls. Its address is unknown, so no notice reaches it.
-    pub fn is_called_by_old_member(&self) -> bool {
-        self.inner.fencing.0.lock().called_by_old_member_at.is_some_and(|at| at.elapsed() < REDIAL_MAX)
+    /// Returns such a member, if it still calls. Its API address is unknown, so no notice reaches it.
+    pub fn calling_old_member(&self) -> Option<NodeId> {
+        let (member, at) = self.inner.fencing.0.lock().old_member?;
+        (at.elapsed() < REDIAL_MAX).then_some(member)
     }
 
     /// Records that this node was down for long enough that a restored successor may have begun to grant locks.

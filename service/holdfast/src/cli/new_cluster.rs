@@ -116,6 +116,7 @@ impl NewClusterArgs {
             | RestoreError::Backup(_)
             | RestoreError::Changed
             | RestoreError::EncryptionUnspecified
+            | RestoreError::MoveOverCluster
             | RestoreError::OldKeyMissing
             | RestoreError::QuietUnspecified
             | RestoreError::Exhausted(_)

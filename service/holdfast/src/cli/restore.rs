@@ -121,6 +121,7 @@ pub(super) fn exit_reason(error: &RestoreError) -> ExitReason {
             .and_then(|cause| cause.downcast_ref())
             .map_or(ExitReason::Refused, |fatal: &Fatal| fatal.exit),
         RestoreError::EncryptionUnspecified
+        | RestoreError::MoveOverCluster
         | RestoreError::OldKeyMissing
         | RestoreError::QuietUnspecified => ExitReason::Usage,
         RestoreError::Objection(_) => ExitReason::Conflict,

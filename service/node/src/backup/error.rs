@@ -34,6 +34,12 @@ pub enum RestoreError {
          before the snapshot; --quiet-period auto ends them, and waits until their holders have noticed"
     )]
     QuietUnspecified,
+    /// A move has no quiet period, but the replaced cluster may have granted locks since the file was made.
+    #[error(
+        "--move grants locks at once, but the directory has a cluster whose locks may still be held; use an empty directory, \
+         add --quiet-period 0s if it has no clients, or drop --move"
+    )]
+    MoveOverCluster,
     /// The leases of the replaced data cannot be read.
     #[error(
         "the data that it replaces needs another key, so its leases are unknown; add that key to --encryption-key-file, \

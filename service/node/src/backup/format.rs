@@ -174,6 +174,8 @@ pub struct Manifest {
 #[non_exhaustive]
 pub struct NodeAddresses {
     pub voters: Vec<String>,
+    /// The peer addresses of the voters, in the same order.
+    pub peers: Vec<String>,
     pub standbys: Vec<String>,
 }
 

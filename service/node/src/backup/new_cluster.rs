@@ -154,7 +154,6 @@ pub(super) struct NewCluster<'a> {
     /// The cluster of the data that the directory replaces.
     replaced_cluster: Option<String>,
     replaced: ReplacedData,
-    asked: OldClusters,
     /// The strongest mode of the data that it is made from or replaces.
     access_mode: AccessMode,
 }
@@ -165,7 +164,7 @@ impl<'a> NewCluster<'a> {
     pub(super) fn begin(
         request: &'a RestoreRequest<'a>,
         was_encrypted: bool,
-        replaced: ReplacedData,
+        mut replaced: ReplacedData,
     ) -> Result<Self, RestoreError> {
         request.check_encryption(was_encrypted)?;
         let replaced_cluster = match Occupant::of(request.data_dir)? {
@@ -179,7 +178,7 @@ impl<'a> NewCluster<'a> {
         let state = request.encryption.open_state(&directory.state_dir())?;
         let cluster_id = new_cluster_id();
         let identity = NodeIdentity::new_bootstrap_node(request.name.clone(), &cluster_id);
-        let clusters = replaced.clusters.clone();
+        let clusters = std::mem::take(&mut replaced.clusters);
         let mut new = Self {
             request,
             state,
@@ -188,21 +187,22 @@ impl<'a> NewCluster<'a> {
             cluster_id,
             replaced_cluster,
             replaced,
-            asked: OldClusters { ignored: request.ignore.clone(), ..OldClusters::default() },
             access_mode: request.access_mode_of_directory().unwrap_or_default(),
         };
-        new.ask(clusters)?;
+        new.replace(clusters)?;
         Ok(new)
     }
 
-    /// Refuses while one of these clusters may run, now and at the first start.
-    pub(super) fn ask(&mut self, mut clusters: Vec<OldCluster>) -> Result<(), RestoreError> {
+    /// Adds clusters to those that it replaces. It refuses while one of them may run, now and at the first start.
+    pub(super) fn replace(&mut self, mut clusters: Vec<OldCluster>) -> Result<(), RestoreError> {
         if self.request.gives_up_successor {
             clusters.iter_mut().for_each(|old| old.successor = None);
         }
-        self.asked.clusters.extend(clusters);
-        tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(self.asked.ask(None))?;
-        Ok(record_old_clusters(self.directory.root(), &self.asked)?)
+        self.replaced.clusters.extend(clusters);
+        let (clusters, ignored) = (self.replaced.clusters.clone(), self.request.ignore.clone());
+        let old = OldClusters { clusters, ignored, refusal: None };
+        tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(old.ask(None))?;
+        Ok(record_old_clusters(self.directory.root(), &old)?)
     }
 
     /// Gives the directory at least the mode of the copy.

@@ -61,9 +61,12 @@ impl Survivor {
         let standbys = self.node.standby_addresses().unwrap_or_default();
         let named = successor.as_ref().map(|it| it.cluster_id.as_str());
         let promoted = self.was_promoted.then(|| "has a successor, a copy of this standby".to_owned());
+        let members = self.node.voters().unwrap_or_default();
+        let (voters, peers) = members.into_iter().map(|voter| (voter.api, voter.peer)).collect();
         OldCluster {
             id: self.cluster_id.clone(),
-            voters: self.node.voters().unwrap_or_default().into_iter().map(|voter| voter.api).collect(),
+            voters,
+            peers,
             successor: promoted
                 .or_else(|| OldCluster::evidence(named, self.node.is_retired().unwrap_or_default())),
             others: standbys.into_iter().chain(successor.and_then(|it| it.api)).collect(),

@@ -38,10 +38,9 @@ pub fn restore(
     request: &RestoreRequest<'_>,
     mut progress: impl FnMut(RestoreStage, u64),
 ) -> Result<Restoration, RestoreError> {
-    // The cluster of a replaced directory may have granted locks since the file was made.
-    let waits = request.is_move && request.replace && has_served(request.data_dir);
-    let quiet = request.quiet.or(waits.then_some(QuietPeriod::Automatic));
-    let request = &RestoreRequest { quiet, ..request.clone() };
+    if request.is_move && request.replace && request.quiet.is_none() && has_served(request.data_dir) {
+        return Err(RestoreError::MoveOverCluster);
+    }
     let checking = |bytes| progress(RestoreStage::Checking, bytes);
     let (checksum, backup) = match etcd::detect(decompress(open()?)?)? {
         (true, file) => (request.identify(snapshot::copy_verified(file, io::sink(), checking)?), None),
@@ -88,6 +87,7 @@ fn cluster_of(manifest: &Manifest) -> OldCluster {
     OldCluster {
         id: manifest.cluster_id.clone(),
         voters: addresses.voters,
+        peers: addresses.peers,
         others: addresses.standbys.into_iter().chain(successor.and_then(|it| it.api.clone())).collect(),
         successor: OldCluster::evidence(successor.map(|it| it.cluster_id.as_str()), manifest.retired),
         revision: None,
@@ -109,11 +109,12 @@ fn import_etcd(
     let snapshot = Snapshot::open(move |bytes, offset| copy.read_exact_at(bytes, offset))?;
     if let Some(manifest) = snapshot.manifest()? {
         let manifest: Manifest = serde_json::from_slice(&manifest).map_err(io::Error::from)?;
-        request.check_encryption(manifest.encrypted_at_rest)?;
         new.inherit(manifest.access_mode().unwrap_or_default());
-        // The snapshot has only one namespace, so the source is asked, but never retired.
-        if request.kind != RestoreKind::Copy {
-            new.ask(vec![cluster_of(&manifest)])?;
+        // An etcd that was restored from such a snapshot passes the manifest on, and its writes begin two revisions later.
+        let is_from_source = snapshot.revision()?.unsigned_abs() <= manifest.revision + 1;
+        request.check_encryption(is_from_source && manifest.encrypted_at_rest)?;
+        if is_from_source && request.kind != RestoreKind::Copy {
+            new.replace(vec![cluster_of(&manifest)])?;
         }
     }
     let lineage = new.lineage(Revision::new(snapshot.revision()?.unsigned_abs()), None, Vec::new())?;

@@ -12,6 +12,8 @@ use holdfast_runtime::plain_http;
 use holdfast_runtime::seeded_bugs::{SeededBug, active};
 use holdfast_storage::data_dir::{OpenError, record_old_clusters, recorded_old_clusters};
 use serde::{Deserialize, Serialize};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
 
 use crate::data_refused;
 
@@ -62,7 +64,9 @@ pub(crate) struct OldCluster {
     pub(crate) id: String,
     /// The API addresses of its voters.
     pub(crate) voters: Vec<String>,
-    /// Those of its standbys and of its successor.
+    /// Their peer addresses, in the same order. A backup of 0.4.0 has none.
+    pub(crate) peers: Vec<String>,
+    /// The API addresses of its standbys and of its successor.
     pub(crate) others: Vec<String>,
     /// What its data says about a successor. That may have any members by now, so no response can show that it is lost.
     #[serde(skip)]
@@ -85,7 +89,11 @@ impl OldCluster {
 
     async fn objections(&self, own_address: Option<&str>) -> Vec<(Check, Objection)> {
         let asked = self.addresses().filter(|address| Some(address.as_str()) != own_address);
-        let found = join_all(asked.map(async |address| Some((address, probe(address).await?)))).await;
+        let voters = self.voters.iter().zip(&self.peers).filter(|(api, _)| Some(api.as_str()) != own_address);
+        let (found, blocked) = tokio::join!(
+            join_all(asked.map(async |address| Some((address, probe(address).await?)))),
+            join_all(voters.map(async |(api, peer)| is_blocked(api, peer).await.then_some(peer.as_str()))),
+        );
         let found = Vec::from_iter(found.into_iter().flatten());
         let members = Vec::from_iter(
             found.iter().filter(|(_, node)| node.cluster_id == self.id && !node.is("standby")),
@@ -105,11 +113,13 @@ impl OldCluster {
 
         // The members may have changed since the data was written, so one that has a leader is enough.
         let running = Vec::from_iter(members.iter().map(|(address, _)| address.as_str()));
-        let voters = self.voters.iter().filter(|voter| running.contains(&voter.as_str())).count();
+        let blocked = Vec::from_iter(blocked.into_iter().flatten());
+        let voters =
+            self.voters.iter().filter(|voter| running.contains(&voter.as_str())).count() + blocked.len();
         let runs = self.voters.len() / 2 < voters || members.iter().any(|(_, node)| node.state.is_none());
         let runs = runs.then(|| Objection::StillRuns {
             cluster_id: cluster_id(),
-            evidence: format!("still runs, at {}", printable(&running.join(", "))),
+            evidence: format!("still runs, at {}", printable(&[running, blocked].concat().join(", "))),
         });
         let newer = members.iter().find(|(_, node)| self.revision.is_some_and(|own| own < node.revision));
         let newer = newer.map(|(address, _)| Objection::HasNewerMember { address: (*address).clone() });
@@ -182,6 +192,14 @@ impl ProbedNode {
     pub(crate) fn may_serve(&self) -> bool {
         self.state.is_none() || self.is("no-leader")
     }
+}
+
+/// Returns whether a node runs behind a firewall that closes only its API port. The peer port would be enough to remove it.
+async fn is_blocked(api: &str, peer: &str) -> bool {
+    let accepts =
+        async |address: &str| matches!(timeout(DEADLINE, TcpStream::connect(address)).await, Ok(Ok(_)));
+    // In this order, a node that is just starting does not count.
+    accepts(peer).await && !accepts(api).await
 }
 
 /// Asks the node at an API address. Returns `None` if that is silent, or is in no cluster.

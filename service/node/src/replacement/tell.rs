@@ -63,10 +63,14 @@ impl Findings {
 impl Service {
     /// Returns the reason why another cluster may serve beside this one, if one was met and not retired.
     pub(crate) fn rival(&self) -> Option<String> {
-        const CALLED: &str = "grants no lock: a member that its backup does not know calls from the cluster that it has replaced, \
-                              which may still serve; stop that cluster, or stop this one and add the node to that";
         let reached = self.findings.rivals.lock().values().next().cloned();
-        reached.or_else(|| self.raft.is_called_by_old_member().then(|| CALLED.to_owned()))
+        reached.or_else(|| {
+            Some(format!(
+                "grants no lock: member {} of the cluster that it has replaced calls, so that may still serve; stop all members \
+                 of that cluster, or stop this one",
+                self.raft.calling_old_member()?
+            ))
+        })
     }
 }
 
@@ -87,7 +91,24 @@ pub(crate) async fn retire_predecessors(service: Arc<Service>) {
     let known = lineage.wait_for(|lineage| !lineage.succession.predecessors.is_empty()).await;
     let Ok(succession) = known.map(|lineage| Arc::clone(&lineage.succession)) else { return };
     let due = succession.predecessors.iter().filter(|old| !old.contact.endpoints.is_empty());
-    join_all(due.map(|old| retire_predecessor(&service, old))).await;
+    let outwait_callers = async {
+        loop {
+            if service.raft.calling_old_member().is_some() {
+                outwait_rival(&service).await;
+            }
+            sleep(SETTLED_PAUSE).await;
+        }
+    };
+    tokio::join!(join_all(due.map(|old| retire_predecessor(&service, old))), outwait_callers);
+}
+
+/// Grants no lock until the leases of a cluster that serves now would have run out.
+async fn outwait_rival(service: &Service) {
+    if let Ok(leases) = service.known_leases().await {
+        let period_ms = QuietPeriod::Automatic.after(&OldLeases { quiet_ms: 0, ..leases }).period_ms;
+        // The rival may serve until just before the next attempt.
+        service.stay_quiet_for(period_ms + REJECTED_PAUSE.as_secs() * 1_000).await;
+    }
 }
 
 async fn retire_predecessor(service: &Service, old: &Predecessor) {
@@ -348,11 +369,7 @@ impl Fence<'_> {
         if self.service.findings.rivals.lock().insert(place, detail.clone()).is_none() {
             tracing::error!("this node {detail}");
         }
-        if let Ok(leases) = self.service.known_leases().await {
-            let period_ms = QuietPeriod::Automatic.after(&OldLeases { quiet_ms: 0, ..leases }).period_ms;
-            // The rival may serve until just before the next attempt.
-            self.service.stay_quiet_for(period_ms + REJECTED_PAUSE.as_secs() * 1_000).await;
-        }
+        outwait_rival(self.service).await;
     }
 
     fn clear_report(&self, endpoint: &str) {

@@ -239,8 +239,10 @@ fn pack<P>(
         manifest.encrypted_at_rest |= standby.is_some() && service.data.keys().has_file();
         let own_address = standby.as_ref().map(|_| service.config.api_advertised.clone());
         manifest.standby = standby;
+        let (voters, peers) = service.raft.voter_addresses();
         manifest.addresses = Some(NodeAddresses {
-            voters: service.raft.voter_addresses(),
+            voters,
+            peers,
             standbys: service.raft.standby_addresses().into_iter().chain(own_address).collect(),
         });
         manifest.access = Some(service.config.access_mode.as_str().to_owned());

@@ -36,6 +36,13 @@ impl Service {
         view
     }
 
+    /// Refuses an administrator's step that would let this cluster grant locks beside a rival.
+    pub(super) fn check_no_rival_serves(&self) -> Result<()> {
+        let Some(rival) = self.rival() else { return Ok(()) };
+        let detail = format!("this cluster {rival}; nothing was changed");
+        Err(ServiceError::Cluster(ClusterRefusal::MembershipChanged(None), detail))
+    }
+
     /// Checks that a request has reached the cluster that it names.
     pub(super) fn check_cluster_id(&self, named: &str) -> Result<()> {
         let own = self.cluster_id().ok_or(ServiceError::NotBootstrapped)?;
@@ -101,9 +108,8 @@ impl Operation for Operate {
     async fn execute(&self, leader: &Service, requester: &Requester) -> Result<Self::Output> {
         leader.check_privilege(&self.identity, requester, Need::Admin)?;
         leader.check_cluster_id(&self.cluster_id)?;
-        if let (OperatingCommand::Quiet { .. }, Some(rival)) = (self.command, leader.rival()) {
-            let detail = format!("this cluster {rival}; nothing was changed");
-            return Err(ServiceError::Cluster(ClusterRefusal::MembershipChanged(None), detail));
+        if matches!(self.command, OperatingCommand::Quiet { .. }) {
+            leader.check_no_rival_serves()?;
         }
         let applied = Box::pin(leader.raft.operate(Command::Operate(self.command))).await;
         let applied = applied.map_err(|error| ServiceError::of_proposal(error, false))?;

@@ -148,6 +148,11 @@ impl Service {
         view.retired = view.needs_handover.is_none();
         match self.raft.since_service() {
             Some(since) => view.leases_end_in_ms = self.leases_end_in_ms(since).await,
+            // An earlier successor has waited for them.
+            None if succession
+                .successor
+                .as_ref()
+                .is_some_and(|it| it.cluster_id != notice.successor.cluster_id) => {}
             None => view.earlier_leases_end_in_ms = self.leases_end_in_ms(self.following.uptime()).await,
         }
         self.revised(view)

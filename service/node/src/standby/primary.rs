@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use holdfast_api::client::{BuildError, Client, ClientBuilder, ClientError, TlsOptions};
 use holdfast_api::query::ReadQuery;
+use holdfast_api::succession::PredecessorView;
 use holdfast_core::NamespaceName;
 use holdfast_core::domain::Contact;
 use holdfast_runtime::pki;
@@ -69,6 +70,12 @@ pub(super) fn endpoints(service: &Service, config: &StandbyConfig) -> Vec<String
 fn all_endpoints(service: &Service, config: &StandbyConfig) -> BTreeSet<String> {
     let members = service.raft.followed_members().into_values().map(|member| config.url_of(&member.api));
     endpoints(service, config).into_iter().chain(members).collect()
+}
+
+/// Returns [`all_endpoints`], and those of the other standbys.
+fn known_endpoints(service: &Service, config: &StandbyConfig) -> BTreeSet<String> {
+    let standbys = service.raft.standby_addresses().into_iter().map(|api| config.url_of(&api));
+    all_endpoints(service, config).into_iter().chain(standbys).collect()
 }
 
 /// Returns the endpoints at which a successor must retire this standby's primary.
@@ -145,8 +152,7 @@ pub(super) async fn serving_endpoints(service: &Service, config: &StandbyConfig)
             Err(_) => None,
         }
     };
-    let standbys = service.raft.standby_addresses().into_iter().map(|api| config.url_of(&api));
-    let known: BTreeSet<_> = all_endpoints(service, config).into_iter().chain(standbys).collect();
+    let known = known_endpoints(service, config);
     let restored = async {
         let api = service.following.progress.borrow().notifier.clone()?;
         let node = probe(&api).await?;
@@ -172,18 +178,19 @@ pub(super) struct Sibling {
     pub(super) is_switching: bool,
 }
 
-/// Returns the other standbys that respond.
+/// Returns the other nodes that respond. A former member can be a standby too.
 pub(super) async fn siblings(service: &Service, config: &StandbyConfig) -> Vec<Sibling> {
-    let ask_at = async |api: String| {
-        let endpoint = config.url_of(&api);
+    let ask_at = async |endpoint: String| {
         let answer = config.client_at(&endpoint, ASK_TIMEOUT).ok()?.succession().await.ok()?;
         let follows = answer.value.standby && Some(answer.value.cluster_id) == service.cluster_id();
-        let is_ahead = follows && Some(service.revision().as_u64()) < answer.revision;
+        let is_replaced = |old: &PredecessorView| Some(&old.cluster_id) == service.cluster_id().as_ref();
+        let follows_successor = answer.value.standby && answer.value.predecessors.iter().any(is_replaced);
+        let is_ahead = follows_successor || (follows && Some(service.revision().as_u64()) < answer.revision);
         // The state can have this node's own address, under the id of an earlier data directory.
         let is_other = answer.served_by != Some(service.api_node_id().to_string());
         is_other.then_some(Sibling { endpoint, is_ahead, is_switching: answer.value.switching })
     };
-    join_all(service.raft.standby_addresses().into_iter().map(ask_at)).await.into_iter().flatten().collect()
+    join_all(known_endpoints(service, config).into_iter().map(ask_at)).await.into_iter().flatten().collect()
 }
 
 /// While this standby cannot follow its primary, asks the other standbys whether one of them has replaced that by force.

@@ -313,7 +313,7 @@ impl PeerService for RaftPeers {
             .iter()
             .any(|old| old.cluster_id == hello.cluster_id && is_restored(old))
         {
-            self.handle.note_old_member();
+            self.handle.note_old_member(hello.from);
         }
         if hello.to != node {
             return Err(HandshakeRejection::WrongNode { actual: node });

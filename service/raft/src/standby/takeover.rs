@@ -43,11 +43,11 @@ impl Handle {
         membership.nodes().map(|(node, member)| (*node, member.clone())).collect()
     }
 
-    /// Returns the API addresses of the voters of that cluster, or on a member, of its own.
-    pub fn voter_addresses(&self) -> Vec<String> {
+    /// Returns the API and peer addresses of the voters of that cluster, or on a member, of its own.
+    pub fn voter_addresses(&self) -> (Vec<String>, Vec<String>) {
         let membership = Arc::clone(&self.raft.metrics().borrow_watched().membership_config);
         let voters = membership.voter_ids().filter_map(|voter| membership.get_node(&voter));
-        voters.map(|voter| voter.api.clone()).collect()
+        voters.map(|voter| (voter.api.clone(), voter.peer.clone())).collect()
     }
 
     /// Returns whether this node has applied its own takeover.

@@ -71,6 +71,20 @@ async fn a_restore_is_refused_beside_a_cluster_whose_members_have_changed() -> R
 }
 
 #[tokio::test]
+async fn a_restore_is_refused_if_only_the_peer_ports_of_the_voters_are_open() -> Result<()> {
+    let mut cluster = Cluster::start(1).await?;
+    let scratch = Scratch::new()?;
+    let file = back_up(&cluster, &scratch).await?;
+    cluster.node_mut(0).kill()?;
+    let peer = cluster.nodes()[0].addresses().peer;
+    let _member = tokio::net::TcpListener::bind(peer).await?;
+    let dir = scratch.path().join("restored").display().to_string();
+    let refused = refusal(&Shell::without_endpoint()?, 4, &["restore", &file, "--data-dir", &dir]).await?;
+    ensure!(refused.contains(&format!("still runs, at {peer}")), "{refused}");
+    Ok(())
+}
+
+#[tokio::test]
 async fn a_restored_node_grants_no_lock_while_a_later_member_of_the_old_cluster_calls() -> Result<()> {
     let mut cluster = Cluster::start(1).await?;
     let scratch = Scratch::new()?;
@@ -87,7 +101,10 @@ async fn a_restored_node_grants_no_lock_while_a_later_member_of_the_old_cluster_
     node.start()?;
     let restored = Client::new([node.api_url()])?;
     wait_health(&restored, "grants no lock").await?;
-    rejected(impatient(&restored).lock(NAMESPACE, "job").acquire().await, "quiet-period")
+    let shell = Shell::at(&[node.api_url()])?;
+    ensure!(refusal(&shell, 4, &["cluster", "resume"]).await?.contains("grants no lock"));
+    rejected(impatient(&restored).lock(NAMESPACE, "job").acquire().await, "quiet-period")?;
+    wait_quiet_period(&restored, 30_000).await
 }
 
 #[tokio::test]
@@ -113,16 +130,18 @@ async fn a_recovery_is_refused_while_a_member_with_more_writes_responds() -> Res
 }
 
 #[tokio::test]
-async fn a_move_over_data_that_has_served_waits_for_its_leases() -> Result<()> {
+async fn a_move_over_data_that_has_served_needs_a_quiet_period() -> Result<()> {
     let mut cluster = Cluster::start(1).await?;
     let scratch = Scratch::new()?;
     let file = back_up(&cluster, &scratch).await?;
     let _held = client(&cluster)?.lock(NAMESPACE, "job").ttl(Duration::from_secs(900)).acquire().await?;
     cluster.node_mut(0).kill()?;
     let dir = cluster.nodes()[0].data_dir().display().to_string();
+    let shell = Shell::without_endpoint()?;
+    let restore = ["restore", &file, "--data-dir", &dir, "--force", "--move", "--quiet-period=auto"];
     for _ in 0..2 {
-        let restore = ["restore", &file, "--data-dir", &dir, "--force", "--move"];
-        let text = run(&Shell::without_endpoint()?, &restore).await?;
+        ensure!(refusal(&shell, 2, &restore[..6]).await?.contains("may still be held"));
+        let text = run(&shell, &restore).await?;
         ensure!(text.contains("in the first 15m0s"), "{text}");
     }
     Ok(())
@@ -187,7 +206,7 @@ async fn an_old_cluster_that_returns_is_retired_and_its_leases_lengthen_the_quie
 
     new.node_mut(0).start()?;
     wait_health(&client(&old)?, "retired: true").await?;
-    wait_long_quiet_period(&client(&new)?).await
+    wait_quiet_period(&client(&new)?, 2_900_000).await
 }
 
 #[tokio::test]
@@ -202,13 +221,13 @@ async fn so_do_those_of_an_old_cluster_that_is_retired_before_it_serves_again() 
     let new = successor.start().await?;
     age_log(&old)?;
     old.node_mut(0).start()?;
-    wait_long_quiet_period(&client(&new)?).await
+    wait_quiet_period(&client(&new)?, 2_900_000).await
 }
 
-async fn wait_long_quiet_period(new: &Client) -> Result<()> {
+async fn wait_quiet_period(new: &Client, above_ms: u64) -> Result<()> {
     let lengthened = poll("a longer quiet period", TIMEOUT, async || {
         match new.cluster_health().await.map(|health| health.value.operating) {
-            Ok(Some(state)) if state.quiet_remaining_ms > 2_900_000 => Polled::Ready(()),
+            Ok(Some(state)) if state.quiet_remaining_ms > above_ms => Polled::Ready(()),
             other => Polled::NotYet(format!("{other:?}")),
         }
     });

@@ -42,6 +42,24 @@ async fn a_backup_that_knows_no_standby_is_refused_if_an_old_member_knows_the_su
 }
 
 #[tokio::test]
+async fn a_forced_switch_is_refused_if_an_old_member_has_followed_a_successor() -> Result<()> {
+    let mut primary = Cluster::start(1).await?;
+    let endpoints = primary.endpoints();
+    let (mut successor, mut stale) =
+        tokio::try_join!(following(&endpoints, &[]), following(&endpoints, &[]))?;
+    stale.node_mut(0).kill()?;
+    let shell = Shell::without_endpoint()?;
+    run(&shell, &switchover(&successor.endpoints(), &[])).await?;
+    super::restart(&mut primary, &successor.endpoints(), &[])?;
+    super::wait_caught_up(&client(&primary)?).await?;
+    successor.node_mut(0).kill()?;
+    stale.node_mut(0).start()?;
+    let refused = refusal(&shell, 4, &switchover(&stale.endpoints(), &["--force"])).await?;
+    ensure!(refused.contains("has writes that this one lacks"), "{refused}");
+    Ok(())
+}
+
+#[tokio::test]
 async fn a_forced_switch_is_refused_beside_a_restored_successor() -> Result<()> {
     let mut primary = Cluster::start(1).await?;
     let standby = following(&primary.endpoints(), &[]).await?;
