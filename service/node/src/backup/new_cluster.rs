@@ -199,8 +199,8 @@ impl<'a> NewCluster<'a> {
             clusters.iter_mut().for_each(|old| old.successor = None);
         }
         self.replaced.clusters.extend(clusters);
-        let (clusters, ignored) = (self.replaced.clusters.clone(), self.request.ignore.clone());
-        let old = OldClusters { clusters, ignored, refusal: None };
+        let clusters = self.replaced.clusters.clone();
+        let old = OldClusters { clusters, ignored: self.request.ignore.clone(), refusal: None };
         tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(old.ask(None))?;
         Ok(record_old_clusters(self.directory.root(), &old)?)
     }
