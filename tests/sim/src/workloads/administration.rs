@@ -32,6 +32,11 @@ pub(super) async fn create_tenant(Actor { client, .. }: &Actor) -> Result<(), Cl
         .map(drop)
 }
 
+/// The cluster records a lease that outlasts the shortest quiet period.
+pub(super) async fn use_long_lease(Actor { client, .. }: &Actor) -> Result<(), ClientError> {
+    client.session(secs(31)).start().await?.end().await
+}
+
 pub(super) async fn change_binding(actor: &Actor) {
     if random_bool(0.3) {
         let _ = actor

@@ -110,6 +110,9 @@ pub async fn start(cluster: &'static Cluster) -> JoinSet<()> {
                 repeat!(2 * administration::use_tenant, 1 * administration::change_binding);
             }
             Feature::Administration => {
+                administration::use_long_lease(&Actor::new(cluster))
+                    .await
+                    .expect("a healthy cluster grants it");
                 repeat!(1 * administration::administer, 1 * administration::shorten_history)
             }
             Feature::Encryption | Feature::Standby | Feature::History => {}

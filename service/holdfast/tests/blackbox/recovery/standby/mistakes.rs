@@ -138,7 +138,11 @@ async fn a_move_over_a_forced_successor_stays_above_the_revisions_that_only_its_
     let node = successor.node_mut(0);
     node.kill()?;
     let dir = node.data_dir().display().to_string();
-    run(&Shell::without_endpoint()?, &["restore", &file, "--data-dir", &dir, "--force", "--move"]).await?;
+    run(
+        &Shell::without_endpoint()?,
+        &["restore", &file, "--data-dir", &dir, "--force", "--move", "--quiet-period=0s"],
+    )
+    .await?;
     node.set_args(Vec::new());
     node.start()?;
     let after = put(&client(&successor)?, "key", "after").await?;
