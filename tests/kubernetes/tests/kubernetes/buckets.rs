@@ -234,6 +234,7 @@ async fn restore(cluster: &KubeCluster, shell: &UserShell, release: &HelmRelease
     kube.delete(SCHEDULE).await?;
     cluster.delete().await?;
     kube.delete("persistentvolumeclaims/data-prod-0").await?;
+    kube.delete("configmap/prod-succession").await?;
     exports(kube, release, None).await?;
     let stored = list(kube).await?;
     ensure!(stored == kept, "the bucket has {stored:?}, not {kept:?}");
