@@ -132,7 +132,7 @@ async fn a_directory_follows_its_prefix_through_an_outage_a_compaction_and_a_res
     ensure!(sync.0.wait()?.success());
 
     cluster.node_mut(0).kill()?;
-    shell.refusal(UNAVAILABLE, &[&once[..6], &["200ms"]].concat())?;
+    shell.refusal(UNAVAILABLE, &[&once[..7], &["200ms"]].concat())?;
     let _sync = Running::sync(&shell, &folder, &log, &["--timeout", "200ms"])?;
     contains(&log, "keeping the current files").await?;
     ensure!(fs::read_to_string(&color)? == "green");
