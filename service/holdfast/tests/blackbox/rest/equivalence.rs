@@ -144,7 +144,7 @@ impl RequestGenerator {
                 let (name, token) = guard.split_once("; token=").expect("a guard has a token");
                 match name.split_once('=').expect("a guard has a name") {
                     ("lock", name) => at("POST", format!("locks/{name}/force-release"))
-                        .body(format!(r#"{{"fencing_token":{token},"reason":"a test"}}"#)),
+                        .body(format!(r#"{{"fencing_token":{token},"reason":"a test","now":true}}"#)),
                     (_, name) => {
                         at("PUT", format!("elections/{name}/value")).header("Holdfast-Guard", guard).body("v")
                     }
