@@ -174,7 +174,8 @@ pub struct Manifest {
 #[non_exhaustive]
 pub struct NodeAddresses {
     pub voters: Vec<String>,
-    /// The peer addresses of the voters, in the same order.
+    /// The peer addresses of the voters, in the same order. Absent before 0.5.0.
+    #[serde(default)]
     pub peers: Vec<String>,
     pub standbys: Vec<String>,
 }
