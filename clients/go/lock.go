@@ -222,8 +222,11 @@ func (c *claim) supervise() {
 	}
 }
 
-// releaseForced opens the lock of a forced claim, which stays closed until its holder knows.
+// releaseForced opens the lock of a forced claim, which stays closed until then. WithLock does so after its work.
 func (c *claim) releaseForced() {
+	if c.scoped {
+		return
+	}
 	defer c.client.delayClose()()
 	_ = c.session.release(c.path, cleanUpTimeout) // after a failure, the lock opens when the TTL has passed
 }

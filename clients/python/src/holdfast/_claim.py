@@ -125,10 +125,10 @@ class ClaimHolder(Holder):
             self.session.wake(self.session.claims[self])
 
     def _ended(self) -> None:
-        """Releases a claim that was forced, because its lock stays closed until the holder knows."""
+        """Releases a handle that was forced, because its lock stays closed until then. A block does so at its end."""
         lease = (self.session or self).lease
         was_forced = self.hold.state()[1] == "revoked" or (lease and lease.was_forced)
-        if was_forced and self.is_in_use:
+        if was_forced and self.is_in_use and not self.is_block:
             self.begin_abandon()
         else:
             super()._ended()

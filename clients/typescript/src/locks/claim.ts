@@ -143,12 +143,16 @@ export class Claim {
     }
   }
 
-  /** Records that the server no longer has the claim, and releases it: a forced lock stays closed until its holder knows. */
+  /** Records that the server no longer has the claim. A forced lock stays closed until its release: a block's is at its end. */
   revoked(): void {
     this.#poll();
     this.#lose("revoked");
     this.lease.remove(this);
-    void this.#delete();
+    if (!this.isBlock) {
+      void this.#delete();
+    } else if (this.lease.terms.isSole) {
+      this.lease.stopRenewing();
+    }
   }
 
   /** The lock counts as not held before anything is sent. */

@@ -12,8 +12,8 @@ use serde_json::{Value, json};
 use tokio::time::{sleep, timeout};
 
 use super::{
-    Action, CLAIMS, ContractCase, KEEPALIVES, LONG_MS, TTL_MS, TappedRequest, at, for_each_client,
-    for_each_holder, paths,
+    Action, CLAIMS, ContractCase, KEEPALIVES, LONG_MS, TTL_MS, TappedRequest, WITH_BLOCKS, at, for_each,
+    for_each_client, for_each_holder, paths,
 };
 
 const SHARED_KEEPALIVES: &str = "POST /v1/keepalives";
@@ -226,7 +226,7 @@ async fn c7_a_lock_is_lost_with_its_claim_or_its_session() -> Result<()> {
 
 #[tokio::test]
 #[ignore = "needs an outside program: make test-ecosystem"]
-async fn c7_a_forced_claim_is_released_once_its_loss_is_signalled() -> Result<()> {
+async fn c7_a_forced_handle_is_released_once_its_loss_is_signalled() -> Result<()> {
     /// The next keepalive comes long before the lock would open by itself.
     const TTL_MS: u64 = 30_000;
     for_each_client(async |case| {
@@ -246,6 +246,42 @@ async fn c7_a_forced_claim_is_released_once_its_loss_is_signalled() -> Result<()
             }
             let rival = case.take_over().await.context(what.clone())?;
             case.expect_holding(0).await.context(what)?;
+            rival.release().await?;
+        }
+        Ok(())
+    })
+    .await
+}
+
+#[tokio::test]
+#[ignore = "needs an outside program: make test-ecosystem"]
+async fn c7_a_forced_block_is_released_when_it_has_ended() -> Result<()> {
+    const TTL_MS: u64 = 30_000;
+    for_each(&WITH_BLOCKS, async |case| {
+        case.session(TTL_MS, 0).await?;
+        for (worker, mut work, ends_session) in [
+            ("own", json!({ "ttl_ms": TTL_MS }), false),
+            ("own-ended", json!({ "ttl_ms": TTL_MS }), true),
+            ("shared", json!({ "session": "s" }), false),
+            ("shared-ended", json!({ "session": "s" }), true),
+        ] {
+            work["worker"] = worker.into();
+            work["rounds"] = 1.into();
+            work["work_ms"] = LONG_MS.into();
+            work["cleanup_ms"] = 1_500.into();
+            case.call("work", work).await?;
+            case.driver.event(worker, "step").await?;
+            if ends_session {
+                case.force_end(&case.wait_for_holder().await?.session).await?;
+            } else {
+                case.revoke().await?;
+            }
+            let rival = case.take_over().await.context(worker)?;
+            let taken_at = Timestamp::now().as_microsecond();
+            ensure!(
+                case.driver.event(worker, "end").await?.at_us < taken_at,
+                "{worker}: the block still ran"
+            );
             rival.release().await?;
         }
         Ok(())

@@ -115,7 +115,7 @@ final class Claim {
         return loss.occur(reason);
     }
 
-    /** Records that the cluster no longer has the grant, and releases it: a forced lock stays closed until its holder knows. */
+    /** Records that the cluster no longer has the grant. A forced lock stays closed until its release: a block's is at its end. */
     void revoke() {
         checkTime();
         lose(LossReason.REVOKED);
@@ -123,7 +123,9 @@ final class Claim {
         if (ownsLease) {
             lease.end(LossReason.REVOKED);
         }
-        lease.locks.release(this);
+        if (!isBlock || !isDelivered) {
+            lease.locks.release(this);
+        }
     }
 
     /** Ends it locally. A session that exists only for it is no longer renewed, so it ends even if its deletion fails. */
