@@ -203,6 +203,7 @@ fn an_override_can_set_the_variables_that_the_guides_name() {
     for setting in [
         "CONSOLE_ISSUERS",
         "ETCD_MAX_TXN_OPS",
+        "ETCD_PLAINTEXT_SNAPSHOTS",
         "MAX_CLUSTER_LEVEL",
         "OIDC_CLIENTS",
         "PROTECT_HISTORY",

@@ -41,6 +41,10 @@ pub struct EtcdArgs {
     /// Largest etcd request that writes, in bytes (1024 to 3145728) [default: 1572864, 1.5 MiB]
     #[arg(long, env = "HOLDFAST_ETCD_MAX_REQUEST_BYTES", value_name = "BYTES")]
     etcd_max_request_bytes: Option<usize>,
+    /// Allow `etcdctl snapshot save` although the cluster encrypts its data. Such a snapshot is
+    /// plaintext [default: false]
+    #[arg(long, env = "HOLDFAST_ETCD_PLAINTEXT_SNAPSHOTS", value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
+    etcd_plaintext_snapshots: Option<bool>,
 }
 
 /// The settings of the etcd API.
@@ -56,6 +60,8 @@ pub struct EtcdConfig {
     pub txn_ops_max: usize,
     /// The largest request that writes.
     pub write_bytes_max: usize,
+    /// Whether an encrypted cluster sends snapshots.
+    pub allows_plaintext_snapshots: bool,
 }
 
 impl EtcdArgs {
@@ -106,7 +112,16 @@ impl EtcdArgs {
                 .map_err(|error| ConfigError::invalid("etcd-namespace", name, error.to_string()))?,
             None => NamespaceName::default_namespace(),
         };
-        Ok(Some(EtcdConfig { addr, url, namespace, txn_ops_max, write_bytes_max }))
+        let allows_plaintext_snapshots =
+            self.etcd_plaintext_snapshots.or(file.etcd_plaintext_snapshots) == Some(true);
+        Ok(Some(EtcdConfig {
+            addr,
+            url,
+            namespace,
+            txn_ops_max,
+            write_bytes_max,
+            allows_plaintext_snapshots,
+        }))
     }
 }
 

@@ -122,6 +122,14 @@ impl BackupReader<'_> {
     /// without a leader sends the state that it has.
     pub async fn etcd_snapshot(self, namespace: NamespaceName) -> Result<Backup<(Bytes, u64)>> {
         self.service.read_state(None, |state| state.check_namespace(&namespace))?;
+        let is_allowed = self.service.config.etcd.as_ref().is_some_and(|it| it.allows_plaintext_snapshots);
+        if !is_allowed && self.service.raft.read(|view| view.encryption_key())?.is_some() {
+            return Err(ServiceError::NeedsChoice(
+                "the cluster encrypts its data, but a snapshot would be plaintext; use `holdfast backup --recipient`, or start \
+                 this node with --etcd-plaintext-snapshots"
+                    .to_owned(),
+            ));
+        }
         let stale = !self.service.unready_reasons().is_empty() || self.service.raft.is_standby();
         self.audited(stale, move |export, manifest, send| {
             let mut part = Vec::new();

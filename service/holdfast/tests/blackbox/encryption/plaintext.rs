@@ -4,7 +4,7 @@ use std::process::Command;
 
 use anyhow::{Result, ensure};
 use holdfast_api::client::Client;
-use holdfast_etcd_wire::{PutRequest, PutResponse};
+use holdfast_etcd_wire::{PutRequest, PutResponse, SnapshotResponse};
 use holdfast_tests::harness::{
     Access, Binary, Cluster, GrpcClient, Node, NodeOptions, Polled, Scratch, Shell, poll,
 };
@@ -218,5 +218,26 @@ async fn a_backup_is_plaintext_only_on_request() -> Result<()> {
     ensure!(!has_value()?);
     shell.text(&["backup", &file, "--plaintext", "--force"])?;
     ensure!(has_value()?);
+    Ok(())
+}
+
+#[tokio::test]
+async fn so_is_an_etcd_snapshot() -> Result<()> {
+    let key = KeyFile::with(&[1])?;
+    let mut options = key.options().with_etcd();
+    let mut cluster = Cluster::start_with(1, &options).await?;
+    wait_complete(&cluster, 1).await?;
+    let first_part = async |cluster: &Cluster| {
+        cluster.wait_etcd().await?;
+        let etcd = GrpcClient::plain(cluster.nodes()[0].etcd_address())?;
+        let mut parts = etcd.stream::<_, SnapshotResponse>("/etcdserverpb.Maintenance/Snapshot", ()).await?;
+        anyhow::Ok(parts.next().await?.blob)
+    };
+    let refused = first_part(&cluster).await.err().map(|error| format!("{error:#}"));
+    ensure!(refused.as_ref().is_some_and(|text| text.contains("--etcd-plaintext-snapshots")), "{refused:?}");
+
+    options.args.push("--etcd-plaintext-snapshots".to_owned());
+    restart_with(&mut cluster, 0, options.args).await?;
+    ensure!(!first_part(&cluster).await?.is_empty());
     Ok(())
 }
