@@ -87,9 +87,9 @@ pub struct FromBackup {
     /// can go on. A recovery ignores it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub copy: bool,
-    /// Checks whose failure does not stop the restore: `primary` if a majority of the
-    /// old voters responds, and `successor` if the old cluster has one. The new cluster
-    /// then retires the one that it meets.
+    /// Checks whose failure does not stop the restore: `primary` if the old cluster still
+    /// runs, and `successor` if it has one. The new cluster then retires the one that it
+    /// meets.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 2), inner(regex(pattern = "^(primary|successor)$")))]
     pub ignore: Vec<String>,

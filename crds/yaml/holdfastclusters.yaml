@@ -102,9 +102,9 @@ spec:
                         type: object
                       ignore:
                         description: |-
-                          Checks whose failure does not stop the restore: `primary` if a majority of the
-                          old voters responds, and `successor` if the old cluster has one. The new cluster
-                          then retires the one that it meets.
+                          Checks whose failure does not stop the restore: `primary` if the old cluster still
+                          runs, and `successor` if it has one. The new cluster then retires the one that it
+                          meets.
                         items:
                           pattern: ^(primary|successor)$
                           type: string
@@ -520,9 +520,9 @@ spec:
                         type: object
                       ignore:
                         description: |-
-                          Checks whose failure does not stop the restore: `primary` if a majority of the
-                          old voters responds, and `successor` if the old cluster has one. The new cluster
-                          then retires the one that it meets.
+                          Checks whose failure does not stop the restore: `primary` if the old cluster still
+                          runs, and `successor` if it has one. The new cluster then retires the one that it
+                          meets.
                         items:
                           pattern: ^(primary|successor)$
                           type: string
@@ -643,8 +643,8 @@ spec:
                     type: object
                   ignore:
                     description: |-
-                      Checks whose failure does not stop the recovery: `primary` if a majority of the
-                      old voters responds, and `successor` if the old cluster has one.
+                      Checks whose failure does not stop the recovery: `primary` if the old cluster still
+                      runs or a member has more writes, and `successor` if the old cluster has one.
                     items:
                       pattern: ^(primary|successor)$
                       type: string

@@ -24,8 +24,8 @@ pub struct RecoverySpec {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0, max = 2_592_000))]
     pub quiet_seconds: Option<i32>,
-    /// Checks whose failure does not stop the recovery: `primary` if a majority of the
-    /// old voters responds, and `successor` if the old cluster has one.
+    /// Checks whose failure does not stop the recovery: `primary` if the old cluster still
+    /// runs or a member has more writes, and `successor` if the old cluster has one.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 2), inner(regex(pattern = "^(primary|successor)$")))]
     pub ignore: Vec<String>,

@@ -127,6 +127,9 @@ pub struct ReplacedView {
     /// Otherwise, the same for the leases that it may have granted before the node's start.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub earlier_leases_end_in_ms: Option<u64>,
+    /// The longest lease in the record of the replaced cluster. A standby and a member without a leader give it too.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub longest_lease_ms: Option<u64>,
 }
 
 /// A request to name the successor of a cluster. Standbys send it.

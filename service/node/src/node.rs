@@ -38,7 +38,7 @@ use crate::leases::Leases;
 use crate::metrics::{ActivityMetrics, Metrics};
 use crate::ports::{MemberListeners, MemberPorts};
 use crate::ready::silence_max;
-use crate::replacement::{self, OldClusters};
+use crate::replacement::{self, Downtime, OldClusters};
 use crate::service::{Apis, DenialLog, Forwarder, Service};
 use crate::standby::{self, Following};
 use crate::waits::Waits;
@@ -118,7 +118,7 @@ impl Node {
         manage_volume(&config, &data)?;
         let checked = Arc::clone(&data);
         blocking_step(&config, move |config| crate::access_mode::check(config, &checked)).await?;
-        OldClusters::ask_before_start(data.root(), &config.api_advertised).await?;
+        let old = OldClusters::ask_before_start(data.root(), &config.api_advertised).await?;
         let identity = data.identity();
         let peer_metrics = Arc::new(PeerMetrics::default());
         let link_keys =
@@ -135,14 +135,14 @@ impl Node {
         if let Some(cluster) = identity.cluster_id.as_ref().filter(|_| !data.is_standby()) {
             pool.join_cluster(cluster).map_err(|other| Fatal::new(ExitReason::DataForeign, other))?;
         }
-        let was_down = crate::replacement::may_be_outwaited(&data);
-        bootstrap_restored(&config, &data).await?;
+        let downtime = Downtime::of(&data);
+        bootstrap_restored(&config, &data, old.revisions_missed()).await?;
         let counters = Arc::new(RaftCounters::default());
         let started = raft::start(Arc::clone(&data), &config.raft, pool.clone(), Arc::clone(&counters)).await;
         let StartedRaft { handle, notices, snapshots, watcher, read_index_task } = started
             .map_err(|error| start_failed(&config.data_dir, &error, damage_advice(data.is_standby())))?;
         check_expected_cluster(&config, &data, &handle)?;
-        if was_down {
+        if downtime.is_some_and(|it| it.admits_rival(&handle.lineage().succession)) {
             handle.note_downtime();
         }
         let served = Arc::clone(&data);
@@ -457,10 +457,10 @@ fn check_expected_cluster(config: &NodeConfig, data: &DataDir, handle: &Handle) 
 }
 
 /// Makes the node of a restored backup the first member of its cluster.
-async fn bootstrap_restored(config: &NodeConfig, data: &Arc<DataDir>) -> Result<(), Fatal> {
+async fn bootstrap_restored(config: &NodeConfig, data: &Arc<DataDir>, skipped: u64) -> Result<(), Fatal> {
     let data = Arc::clone(data);
     let bootstrap = move |config: &NodeConfig| {
-        raft::bootstrap_restored(&data, config.member())
+        raft::bootstrap_restored(&data, config.member(), skipped)
             .map_err(|error| start_failed(&config.data_dir, &error, damage_advice(config.standby.is_some())))
     };
     blocking_step(config, bootstrap).await

@@ -10,10 +10,10 @@ use holdfast_core::{FencingToken, SessionId};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// How long a revocation counts if its request is gone, or its outcome is unknown.
+/// The time for which a revocation counts if its request is gone, or its outcome is unknown.
 const UNSETTLED_MAX: Duration = Duration::from_secs(60);
 
-/// What a revocation ends.
+/// The target of a revocation.
 #[derive(Debug, Clone)]
 pub(crate) enum Revoked {
     Grant(LockRef, FencingToken),

@@ -5,7 +5,8 @@
 //!
 //! A cluster that is cut off from all standbys and clients keeps its quorum, but may be replaced all the same. So that is an outage too.
 //!
-//! A cluster without standbys can be restored from a backup. It waits only after a start that follows a long downtime.
+//! A cluster without standbys can be restored from a backup. It waits only after a start that follows a long downtime. A cluster that
+//! has replaced another by force waits after every restart, for the responses to its own notices.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -44,7 +45,7 @@ struct Times {
     reached_at: Option<Instant>,
     /// The last request that this node may have served as the leader.
     served_at: Option<Instant>,
-    /// Whether this process began after a long downtime, and has not finished its first wait.
+    /// Whether a rival may have begun to serve before this process did, until the end of its first wait.
     was_down: bool,
     /// The last call from an unknown member of a cluster that this one has replaced.
     old_member: Option<(NodeId, Instant)>,
@@ -80,7 +81,7 @@ impl Handle {
     }
 
     /// Records the call of a member that a replaced cluster has got since the data of this one was written.
-    pub(crate) fn note_old_member(&self, member: NodeId) {
+    pub fn note_old_member(&self, member: NodeId) {
         self.inner.fencing.0.lock().old_member = Some((member, Instant::now()));
     }
 
@@ -90,7 +91,7 @@ impl Handle {
         (at.elapsed() < REDIAL_MAX).then_some(member)
     }
 
-    /// Records that this node was down for long enough that a restored successor may have begun to grant locks.
+    /// Records that a rival may have begun to grant locks while this node was down.
     pub fn note_downtime(&self) {
         self.inner.fencing.0.lock().was_down = true;
     }
@@ -122,7 +123,7 @@ impl Handle {
     }
 
     /// Returns whether this leader must still wait for a successor's call.
-    pub(crate) fn may_be_replaced(&self) -> bool {
+    pub fn may_be_replaced(&self) -> bool {
         let may_have_standbys = self.may_have_standbys();
         let times = self.inner.fencing.0.lock();
         (may_have_standbys || times.was_down) && times.is_waiting(Instant::now())

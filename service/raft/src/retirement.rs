@@ -8,7 +8,7 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use holdfast_core::domain::{Applied, Command};
+use holdfast_core::domain::{Applied, Command, OperatingCommand};
 use holdfast_runtime::seeded_bugs::{SeededBug, active};
 
 use crate::{Handle, ProposeError, ReadError};
@@ -40,8 +40,13 @@ impl Handle {
             return if command.works_when_retired() { Ok(()) } else { Err(ProposeError::Retired) };
         }
         // Any entry raises an older cluster to the floor, where it would no longer wait for a standby that it has not recorded.
-        let may_precede_notice =
-            if self.is_below_floor() { command.retires() } else { command.works_when_retired() };
+        let may_precede_notice = if self.is_below_floor() {
+            command.retires()
+        } else {
+            // The wait can show a rival's leases, and the quiet period for them must begin before it ends.
+            command.works_when_retired()
+                || matches!(command, Command::Operate(OperatingCommand::Quiet { period_ms: 1.. }))
+        };
         if may_precede_notice || !self.may_be_replaced() { Ok(()) } else { Err(ProposeError::NotLeading) }
     }
 

@@ -13,7 +13,7 @@ pub(super) const ENCRYPTED: &str = "Encrypted";
 /// Its reason for [`Protection::Inherited`].
 pub(super) const INHERITED: &str = "PlaintextInherited";
 
-/// What protects the backups of a schedule, or why nothing does.
+/// The protection of a schedule's backups, or the reason why they have none.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Protection {
     Recipients,

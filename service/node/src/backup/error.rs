@@ -43,7 +43,7 @@ pub enum RestoreError {
     /// The leases of the replaced data cannot be read.
     #[error(
         "the data that it replaces needs another key, so its leases are unknown; add that key to --encryption-key-file, \
-         or if it is lost, choose a --quiet-period that outlasts them"
+         or if it is lost, give --quiet-period a time that outlasts them"
     )]
     OldKeyMissing,
     /// The file changed between the two reads.

@@ -200,7 +200,8 @@ impl<'a> NewCluster<'a> {
         }
         self.replaced.clusters.extend(clusters);
         let clusters = self.replaced.clusters.clone();
-        let old = OldClusters { clusters, ignored: self.request.ignore.clone(), refusal: None };
+        let made_at_ms = (!self.request.is_move).then(|| Timestamp::now().as_millisecond());
+        let old = OldClusters { clusters, ignored: self.request.ignore.clone(), refusal: None, made_at_ms };
         tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(old.ask(None))?;
         Ok(record_old_clusters(self.directory.root(), &old)?)
     }

@@ -56,7 +56,7 @@ pub fn restore(
         return Err(RestoreError::QuietUnspecified);
     }
     let mut replaced = ReplacedData::of(request);
-    if replaced.lacks_key && request.quiet.is_none() {
+    if replaced.lacks_key && !matches!(request.quiet, Some(QuietPeriod::For(_))) {
         request.check_encryption(was_encrypted)?;
         return Err(RestoreError::OldKeyMissing);
     }

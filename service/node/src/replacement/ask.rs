@@ -7,14 +7,17 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use holdfast_api::terminal::printable;
 use holdfast_api::{header, path};
+use holdfast_core::Revision;
 use holdfast_runtime::exit::{ExitReason, Fatal};
 use holdfast_runtime::plain_http;
 use holdfast_runtime::seeded_bugs::{SeededBug, active};
 use holdfast_storage::data_dir::{OpenError, record_old_clusters, recorded_old_clusters};
+use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
+use super::wait::RECORDED_MS_MIN;
 use crate::data_refused;
 
 /// The time that a node has to respond.
@@ -68,7 +71,7 @@ pub(crate) struct OldCluster {
     pub(crate) peers: Vec<String>,
     /// The API addresses of its standbys and of its successor.
     pub(crate) others: Vec<String>,
-    /// What its data says about a successor. That may have any members by now, so no response can show that it is lost.
+    /// Its data's record of a successor. That may have any members by now, so no response can show that it is lost.
     #[serde(skip)]
     pub(crate) successor: Option<String>,
     /// The revision of a survivor's data. A backup has none, because it is expected to lack writes.
@@ -136,6 +139,8 @@ pub(crate) struct OldClusters {
     pub(crate) ignored: Vec<Check>,
     /// The objection to an earlier start.
     pub(crate) refusal: Option<String>,
+    /// The Unix time of the restore in milliseconds, if its first revision follows the clock.
+    pub(crate) made_at_ms: Option<i64>,
 }
 
 impl OldClusters {
@@ -153,17 +158,24 @@ impl OldClusters {
     /// have been restored on another member too.
     ///
     /// A refusal lasts. A supervisor would otherwise repeat the start until the other cluster is down for a moment.
-    pub(crate) async fn ask_before_start(root: &Path, own_address: &str) -> Result<(), Fatal> {
+    pub(crate) async fn ask_before_start(root: &Path, own_address: &str) -> Result<Self, Fatal> {
         let mut old: Self =
             recorded_old_clusters(root).map_err(|error| data_refused(&error))?.unwrap_or_default();
         if old.refusal.is_none() {
-            let Err(objection) = old.ask(Some(own_address)).await else { return Ok(()) };
+            let Err(objection) = old.ask(Some(own_address)).await else { return Ok(old) };
             old.refusal = Some(objection.to_string());
             record_old_clusters(root, &old).map_err(|error| data_refused(&error))?;
         }
         let refusal = old.refusal.unwrap_or_default();
         let advice = "this directory does not start until the command that made it is repeated; to join the other cluster, empty it";
         Err(Fatal::new(ExitReason::Conflict, format!("{refusal}\n  note:  {advice}")))
+    }
+
+    /// Returns the revisions by which the clock has advanced since the restore, if a later restore may have granted locks by now.
+    pub(crate) fn revisions_missed(&self) -> u64 {
+        let now_ms = Timestamp::now().as_millisecond();
+        let made_at_ms = self.made_at_ms.filter(|ms| ms + RECORDED_MS_MIN.cast_signed() <= now_ms);
+        made_at_ms.map_or(0, |ms| Revision::by_clock(now_ms).as_u64() - Revision::by_clock(ms).as_u64())
     }
 
     /// Lets the first start of a restored directory ask again, and ignore these checks. Blocks.
@@ -174,7 +186,7 @@ impl OldClusters {
     }
 }
 
-/// What a node says about itself in every response.
+/// The facts that a node gives about itself in every response.
 pub(crate) struct ProbedNode {
     pub(crate) cluster_id: String,
     pub(crate) replaces: Vec<String>,

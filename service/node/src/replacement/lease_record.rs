@@ -58,6 +58,13 @@ impl NewLease {
     }
 }
 
+impl Service {
+    /// Returns the longest lease in this node's record.
+    pub(crate) fn recorded_lease_ms(&self) -> Option<u64> {
+        Some(self.raft.read(|view| view.longest_lease()).ok()??.lease_ms)
+    }
+}
+
 async fn note(leader: &Handle, lease: LeaseRecord) {
     let command = Command::NoteLease(lease);
     // The session itself is in the state, and the next one of its length tries again.

@@ -17,5 +17,5 @@ pub use ask::{Check, Objection};
 pub(crate) use ask::{OldCluster, OldClusters, probe};
 pub(crate) use lease_record::{NewLease, forget_old_leases};
 pub(crate) use tell::{Findings, retire_predecessors};
-pub(crate) use wait::may_be_outwaited;
+pub(crate) use wait::Downtime;
 pub use wait::{Quiet, QuietPeriod};

@@ -17,12 +17,12 @@ use holdfast_api::operating::{OperatingChange, OperatingRequest};
 use holdfast_api::succession::{HandoverRequest, ReplacedNotice, ReplacedView, SuccessorView};
 use holdfast_api::terminal::printable;
 use holdfast_core::Revision;
-use holdfast_core::domain::{Predecessor, Replacement};
+use holdfast_core::domain::{Command, OperatingCommand, Predecessor, Replacement};
 use holdfast_raft::OldLeases;
 use jiff::Timestamp;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::QuietPeriod;
 use super::ask::probe;
@@ -39,7 +39,7 @@ const REJECTED_PAUSE: Duration = Duration::from_secs(5);
 /// The timeout of a call. A short one replaces a connection attempt that began while the network was down.
 const CALL_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// What this process has learned about the clusters that its own has replaced.
+/// The findings of this process about the clusters that its own has replaced.
 #[derive(Default)]
 pub(crate) struct Findings {
     /// Those that have confirmed their retirement.
@@ -80,6 +80,8 @@ struct Fence<'a> {
     old: &'a Predecessor,
     /// Takes the API addresses of its other successors.
     rivals: mpsc::UnboundedSender<String>,
+    /// The start of the calls, which is no earlier than that of this cluster.
+    began: Instant,
 }
 
 /// Runs for the life of the node.
@@ -93,7 +95,8 @@ pub(crate) async fn retire_predecessors(service: Arc<Service>) {
     let due = succession.predecessors.iter().filter(|old| !old.contact.endpoints.is_empty());
     let outwait_callers = async {
         loop {
-            if service.raft.calling_old_member().is_some() {
+            if let Some(member) = service.raft.calling_old_member() {
+                service.tell_leader_of(member).await;
                 outwait_rival(&service).await;
             }
             sleep(SETTLED_PAUSE).await;
@@ -113,7 +116,7 @@ async fn outwait_rival(service: &Service) {
 
 async fn retire_predecessor(service: &Service, old: &Predecessor) {
     let (rivals, mut named) = mpsc::unbounded_channel();
-    let fence = Fence { service, old, rivals };
+    let fence = Fence { service, old, rivals, began: Instant::now() };
     // Any standby may have been promoted unnoticed.
     service.raft.standby_addresses().into_iter().for_each(|api| fence.add_rival(api));
     let mut endpoints = BTreeSet::from_iter(old.contact.endpoints.iter().cloned());
@@ -200,17 +203,11 @@ impl Fence<'_> {
         endpoint: &str,
         Answer { value, cluster_id, .. }: Answer<ReplacedView>,
     ) -> Duration {
-        if let Some(ms) = value.leases_end_in_ms.filter(|_| self.is_forced()) {
-            self.wait_for_leases(ms).await;
-        }
-        // They may have run out long ago, so they show no overlap.
-        let is_quiet = self.service.operating_view().quiet_remaining_ms > 0;
-        if let Some(ms) = value.earlier_leases_end_in_ms.filter(|_| self.is_forced() && is_quiet) {
-            self.service.stay_quiet_for(ms).await;
+        if self.is_forced() {
+            self.wait_for_leases(&value).await;
         }
         if value.outranks {
-            self.report(endpoint, "its first revision is higher, so stop or retire this cluster instead")
-                .await;
+            self.give_way(endpoint).await;
             return SETTLED_PAUSE;
         }
         if value.needs_handover.is_some() {
@@ -226,11 +223,50 @@ impl Fence<'_> {
         SETTLED_PAUSE
     }
 
-    /// Waits for the leases of a cluster that has served since this one began. After the quiet period, it is too late for that.
-    async fn wait_for_leases(&self, end_in_ms: u64) {
-        if self.service.operating_view().quiet_remaining_ms > 0 {
-            return self.service.stay_quiet_for(end_in_ms).await;
+    /// Retires this cluster in favour of a rival with a higher first revision. That may not know this one's address.
+    async fn give_way(&self, endpoint: &str) {
+        self.report(endpoint, "its first revision is higher, so stop or retire this cluster instead").await;
+        let raft = &self.service.raft;
+        // Only a certificate shows that the response is a rival's.
+        let is_trusted = self.is_secure() || !self.service.config.access_mode.is_secure();
+        if !is_trusted || raft.status().leading.is_none() {
+            return;
         }
+        match Box::pin(raft.operate(Command::Operate(OperatingCommand::Retire))).await {
+            Ok(_) => {
+                tracing::error!(
+                    endpoint,
+                    "this cluster has retired itself, because a rival has a higher first revision"
+                );
+                raft.announce_commit();
+            }
+            // The next notice tries again.
+            Err(error) => tracing::debug!(%error, "cannot retire this cluster yet"),
+        }
+    }
+
+    /// Waits for the leases in the response to a notice. Once this cluster grants locks, it is too late for that.
+    async fn wait_for_leases(&self, old: &ReplacedView) {
+        let service = self.service;
+        let is_quiet = service.operating_view().quiet_remaining_ms > 0;
+        if is_quiet {
+            // The quiet period was chosen with this cluster's own record at hand.
+            let unknown = old.longest_lease_ms.filter(|ms| service.recorded_lease_ms() < Some(*ms));
+            let age_ms = u64::try_from(self.began.elapsed().as_millis()).unwrap_or(u64::MAX);
+            let rest = unknown.map(|ms| ms.saturating_sub(age_ms));
+            service.stay_quiet_for(rest.max(old.earlier_leases_end_in_ms).unwrap_or(0)).await;
+        }
+        let Some(end_in_ms) = old.leases_end_in_ms else { return };
+        // After an outage of this cluster, the old one may have been revived.
+        if is_quiet || service.raft.may_be_replaced() {
+            service.stay_quiet_for(end_in_ms).await;
+        }
+        if !is_quiet {
+            self.report_overlap();
+        }
+    }
+
+    fn report_overlap(&self) {
         self.service.findings.overlap.lock().get_or_insert_with(|| {
             let detail = format!(
                 "found at {:.0} that cluster {} or a rival had served after the quiet period, so a lock may have had two holders",

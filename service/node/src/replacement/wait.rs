@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use holdfast_api::duration;
 use holdfast_api::terminal::printable;
-use holdfast_core::domain::{Command, OperatingCommand};
+use holdfast_core::domain::{Command, OperatingCommand, Replacement, Succession};
 use holdfast_core::limits::QUIET_MS_MAX;
 use holdfast_raft::OldLeases;
 use holdfast_runtime::seeded_bugs::{SeededBug, active};
@@ -16,7 +16,7 @@ use crate::service::{Service, ServiceError};
 pub(super) const RECORDED_MS_MIN: u64 = 30_000;
 /// The same if that record may be old or missing. It is the default lease of `lock acquire` and of `@SchedulerLock`.
 const UNRECORDED_MS_MIN: u64 = 600_000;
-/// What an extension adds, so that the next notice finds the period long enough.
+/// An extension adds this, so that the next notice finds the period long enough.
 const EXTENSION_SLACK_MS: u64 = 2_000;
 
 /// The quiet period that a new cluster is asked for.
@@ -76,11 +76,21 @@ impl QuietPeriod {
     }
 }
 
-/// Returns whether a successor's quiet period may have ended since this node last wrote to its log. Blocks briefly.
-pub(crate) fn may_be_outwaited(data: &DataDir) -> bool {
-    let has_served = data.identity().cluster_id.is_some() && data.restored().is_ok_and(|it| it.is_none());
-    let is_recent = |idle: Duration| idle < Duration::from_millis(RECORDED_MS_MIN);
-    has_served && !data.log_idle_time().is_some_and(is_recent)
+/// The time for which a node that has served before was down.
+pub(crate) struct Downtime(Option<Duration>);
+
+impl Downtime {
+    /// Reads it before the node writes to its log. Returns `None` at a first start. Blocks briefly.
+    pub(crate) fn of(data: &DataDir) -> Option<Self> {
+        let has_served = data.identity().cluster_id.is_some() && data.restored().is_ok_and(|it| it.is_none());
+        has_served.then(|| Self(data.log_idle_time()))
+    }
+
+    /// Returns whether a rival may have begun to grant locks in it. A successor has a quiet period, but a revived predecessor has none.
+    pub(crate) fn admits_rival(&self, succession: &Succession) -> bool {
+        self.0.is_none_or(|idle| Duration::from_millis(RECORDED_MS_MIN) <= idle)
+            || succession.predecessors.iter().any(|old| old.replacement != Replacement::Planned)
+    }
 }
 
 impl Service {

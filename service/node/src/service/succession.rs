@@ -120,8 +120,14 @@ impl Service {
         let is_outranked = standing == Some(Ordering::Less);
         view.outranks =
             standing == Some(Ordering::Greater) && matches!(self.node_state(), None | Some("no-leader"));
-        if self.raft.is_standby() && self.cluster_id().as_ref() == Some(&notice.cluster_id) {
-            self.following.note_successor(notice.successor.api.clone().filter(|api| is_address(api)));
+        // That successor has waited for this cluster's leases.
+        let has_other_successor =
+            succession.successor.as_ref().is_some_and(|it| it.cluster_id != notice.successor.cluster_id);
+        if self.cluster_id().as_ref() == Some(&notice.cluster_id) {
+            view.longest_lease_ms = self.recorded_lease_ms().filter(|_| !has_other_successor);
+            if self.raft.is_standby() {
+                self.following.note_successor(notice.successor.api.clone().filter(|api| is_address(api)));
+            }
         }
         let is_named = |own: &String| !self.raft.is_standby() && (*own == notice.cluster_id || is_outranked);
         let Some(own) = self.cluster_id().filter(is_named) else { return self.revised(view) };
@@ -148,11 +154,7 @@ impl Service {
         view.retired = view.needs_handover.is_none();
         match self.raft.since_service() {
             Some(since) => view.leases_end_in_ms = self.leases_end_in_ms(since).await,
-            // An earlier successor has waited for them.
-            None if succession
-                .successor
-                .as_ref()
-                .is_some_and(|it| it.cluster_id != notice.successor.cluster_id) => {}
+            None if has_other_successor => {}
             None => view.earlier_leases_end_in_ms = self.leases_end_in_ms(self.following.uptime()).await,
         }
         self.revised(view)
@@ -278,6 +280,39 @@ impl ClusterAdmin<'_> {
         let mut value = self.service.operating_view();
         value.max_ttl_ms = ms;
         Ok(Revised { value, revision })
+    }
+}
+
+/// Tells the leader that an unknown member of a replaced cluster calls another node.
+#[derive(Serialize, Deserialize)]
+pub(super) struct NoteOldMember(NodeId);
+
+impl Service {
+    /// Passes the call of such a member on, because only the leader can refuse claims.
+    pub(crate) async fn tell_leader_of(&self, member: NodeId) {
+        // On the leader, the note would renew itself for ever.
+        if self.raft.status().leading.is_none()
+            && let Err(error) = Box::pin(self.on_leader_once(&NoteOldMember(member))).await
+        {
+            tracing::debug!(?error, "cannot tell the leader of an old member");
+        }
+    }
+}
+
+impl Operation for NoteOldMember {
+    type Output = ();
+
+    fn effect(&self) -> Effect {
+        Effect::Idempotent
+    }
+
+    fn lane(&self) -> Lane {
+        Lane::Admin
+    }
+
+    async fn execute(&self, leader: &Service, _: &Requester) -> Result<()> {
+        leader.raft.note_old_member(self.0);
+        Ok(())
     }
 }
 

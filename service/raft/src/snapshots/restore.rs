@@ -15,8 +15,8 @@ use std::sync::Arc;
 use holdfast_core::NamespaceName;
 use holdfast_core::access::Policy;
 use holdfast_core::domain::{
-    Command, ConfigItem, Fault, LEVEL, Level, Lineage, Machine, Proposal, RestoreKind, SessionSpec,
-    Succession, Tables, View,
+    Command, ConfigItem, Fault, LEVEL, Level, Lineage, Machine, OperatingCommand, Proposal, RestoreKind,
+    SessionSpec, Succession, Tables, View,
 };
 use holdfast_core::{LeaderId, Member, NodeId, Revision, SessionId, Term};
 use holdfast_storage::data_dir::DataDir;
@@ -199,14 +199,17 @@ fn mark_first_entry(state: &StateDb, lineage: &Lineage) -> io::Result<()> {
     Ok(put_applied_row(state, &contained)?)
 }
 
-/// Makes the node of a restored, never started data directory the only voter of its cluster, as `member`. Does nothing
-/// in any other directory.
-pub fn bootstrap_restored(data: &DataDir, member: Member) -> Result<(), StartError> {
-    if data.restored()?.is_none() {
-        return Ok(());
-    }
+/// Makes the node of a restored, never started data directory the only voter of its cluster, as `member`. It begins this many
+/// revisions above its first one. Does nothing in any other directory.
+pub fn bootstrap_restored(data: &DataDir, member: Member, skipped: u64) -> Result<(), StartError> {
+    let Some(restored) = data.restored()? else { return Ok(()) };
     let node = data.identity().node_id;
     let state = StateDb::open(&data.current_state_dir()?)?.unlock(data.keys())?;
+    if skipped > 0 {
+        let revision = Revision::new(restored.revision + skipped);
+        apply_to_restored(&state, node, Command::Operate(OperatingCommand::RaiseRevision { revision }))
+            .map_err(StartError::Load)?;
+    }
     let last_log_id = applied_row(|key| state.get(key))?.last_log_id;
     let membership = Membership::new(vec![BTreeSet::from([node])], BTreeMap::from([(node, member)]))
         .map_err(|error| StartError::Consensus(crate::ClassifiedError::of(&error)))?;

@@ -197,7 +197,8 @@ async fn a_restore_without_the_old_key_needs_a_quiet_period_and_its_repetition_r
     let restore = ["restore", &backup, "--data-dir", &dir, "--force", "--quiet-period=auto", "--plaintext"];
     let unchosen = shell.refusal(2, &[&restore[..5], &["--plaintext"]].concat())?;
     ensure!(unchosen.contains("needs another key"), "{unchosen}");
-    let blind = shell.run(&restore)?;
+    ensure!(shell.refusal(2, &restore)?.contains("needs another key"));
+    let blind = shell.run(&[&restore[..5], &["--plaintext", "--quiet-period=1m"]].concat())?;
     let warning = String::from_utf8(blind.stderr)?;
     ensure!(blind.status.success() && warning.contains("repeat the restore with the old key"), "{warning}");
 

@@ -108,6 +108,31 @@ async fn a_restored_node_grants_no_lock_while_a_later_member_of_the_old_cluster_
 }
 
 #[tokio::test]
+async fn neither_does_the_leader_while_such_a_member_calls_a_follower() -> Result<()> {
+    let mut cluster = Cluster::start(1).await?;
+    let scratch = Scratch::new()?;
+    let file = back_up(&cluster, &scratch).await?;
+    for _ in 0..2 {
+        let added = cluster.start_another(&NodeOptions::default()).await?;
+        cluster.add_voter(added).await?;
+    }
+    cluster.kill_all()?;
+    let dir = cluster.nodes()[0].data_dir().display().to_string();
+    std::fs::remove_dir_all(&dir)?;
+    run(&Shell::without_endpoint()?, &["restore", &file, "--data-dir", &dir, "--quiet-period=0s"]).await?;
+    cluster.node_mut(0).start()?;
+    let added = cluster.start_another(&NodeOptions::default()).await?;
+    cluster.add_voter(added).await?;
+    run(&Shell::at(&[cluster.nodes()[0].api_url()])?, &["cluster", "transfer"]).await?;
+
+    cluster.node_mut(1).start()?;
+    cluster.node_mut(2).start()?;
+    let leader = Client::new([cluster.nodes()[added].api_url()])?;
+    wait_health(&leader, "grants no lock").await?;
+    rejected(impatient(&leader).lock(NAMESPACE, "job").acquire().await, "quiet-period")
+}
+
+#[tokio::test]
 async fn a_recovery_is_refused_while_a_member_with_more_writes_responds() -> Result<()> {
     let mut cluster = Cluster::start(3).await?;
     let id = cluster_id(&client(&cluster)?).await?;
@@ -163,6 +188,69 @@ async fn of_two_restores_of_one_backup_the_second_does_not_start() -> Result<()>
     node.start()?;
     ensure!(node.wait_exit(TIMEOUT).await?.code() == Some(4) && node.log_tail().contains("has a successor"));
     Ok(())
+}
+
+/// Restores one backup twice, without a quiet period: at a new address, and then at the old one.
+async fn restore_twice(scratch: &Scratch) -> Result<(Successor, Cluster)> {
+    let mut old = Cluster::start(1).await?;
+    let file = back_up(&old, scratch).await?;
+    old.node_mut(0).kill()?;
+    let earlier = Successor::new(NodeOptions::default())?;
+    for dir in [earlier.data_dir(), old.nodes()[0].data_dir().display().to_string()] {
+        let restore = ["restore", &file, "--data-dir", &dir, "--force", "--quiet-period=0s"];
+        run(&Shell::without_endpoint()?, &restore).await?;
+    }
+    Ok((earlier, old))
+}
+
+#[tokio::test]
+async fn a_lower_rival_retires_itself_if_the_higher_one_does_not_know_it() -> Result<()> {
+    let scratch = Scratch::new()?;
+    let (earlier, mut later) = restore_twice(&scratch).await?;
+    let earlier = earlier.start().await?;
+    later.node_mut(0).start()?;
+    wait_health(&client(&earlier)?, "retired: true").await?;
+    rejected(put(&impatient(&client(&earlier)?), "key", "lost").await, "cluster-retired")?;
+    Ok(client(&later)?.lock(NAMESPACE, "job").acquire().await.map(drop)?)
+}
+
+#[tokio::test]
+#[ignore = "slow: make test-all"]
+async fn a_restore_that_starts_long_after_a_later_one_has_higher_tokens() -> Result<()> {
+    let scratch = Scratch::new()?;
+    let (earlier, mut later) = restore_twice(&scratch).await?;
+    // By default, the later one would grant its first lock no sooner.
+    tokio::time::sleep(Duration::from_secs(30)).await;
+    later.node_mut(0).start()?;
+    let held = client(&later)?.lock(NAMESPACE, "job").acquire().await?;
+    later.node_mut(0).kill()?;
+    let mut earlier = earlier.start().await?;
+    let next = client(&earlier)?.lock(NAMESPACE, "job").acquire().await?;
+    ensure!(held.fencing_token() < next.fencing_token());
+    earlier.node_mut(0).restart()?;
+    let last = client(&earlier)?.lock(NAMESPACE, "other").acquire().await?;
+    ensure!(next.fencing_token() < last.fencing_token());
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_restored_node_that_restarts_beside_its_revived_source_waits_for_its_leases() -> Result<()> {
+    let mut old = Cluster::start(1).await?;
+    let scratch = Scratch::new()?;
+    let file = back_up(&old, &scratch).await?;
+    old.node_mut(0).kill()?;
+    let successor = Successor::new(NodeOptions::default())?;
+    let restore = ["restore", &file, "--data-dir", &successor.data_dir(), "--quiet-period=0s"];
+    run(&Shell::without_endpoint()?, &restore).await?;
+    let mut new = successor.start().await?;
+    new.node_mut(0).kill()?;
+    old.node_mut(0).start()?;
+    let _held = client(&old)?.lock(NAMESPACE, "job").ttl(Duration::from_secs(3_000)).acquire().await?;
+
+    new.node_mut(0).start()?;
+    let patient = client(&new)?.with_deadline(Duration::from_secs(10));
+    rejected(patient.lock(NAMESPACE, "job").acquire().await, "quiet-period")?;
+    wait_quiet_period(&client(&new)?, 2_900_000).await
 }
 
 #[tokio::test]
@@ -224,7 +312,7 @@ async fn so_do_those_of_an_old_cluster_that_is_retired_before_it_serves_again() 
     wait_quiet_period(&client(&new)?, 2_900_000).await
 }
 
-async fn wait_quiet_period(new: &Client, above_ms: u64) -> Result<()> {
+pub(super) async fn wait_quiet_period(new: &Client, above_ms: u64) -> Result<()> {
     let lengthened = poll("a longer quiet period", TIMEOUT, async || {
         match new.cluster_health().await.map(|health| health.value.operating) {
             Ok(Some(state)) if state.quiet_remaining_ms > above_ms => Polled::Ready(()),

@@ -11,7 +11,7 @@ use crate::service::write::Propose;
 use crate::service::{Caller, Result, Revised, Service, ServiceError};
 use crate::waits::RENEW_PERIOD;
 
-/// How long after a grant its node may take to confirm it. One that lags learns of it at its next renewal.
+/// The time that a node has to confirm a grant. One that lags learns of it at its next renewal.
 const CONFIRMATION_MS_MAX: u64 = 3_000;
 
 impl Service {

@@ -167,6 +167,7 @@ operations! {
     67 => browse::ListMembers,
     70 => force::Revoke,
     71 => force::RevokeSession,
+    72 => super::succession::NoteOldMember,
 }
 
 /// Succeeds if the node is a leader that serves requests.

@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 
 use crate::service::Service;
 
-/// How long a batch is remembered. A connection that is silent for longer has been closed.
+/// The time for which a batch is remembered. A connection that is silent for longer has been closed.
 const KEPT_MS: u64 = 30_000;
 
 tokio::task_local! {

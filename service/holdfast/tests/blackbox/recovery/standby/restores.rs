@@ -1,12 +1,15 @@
 //! A restore and a switch know of each other, and of the cluster that both replace.
 
+use std::time::Duration;
+
 use anyhow::{Result, ensure};
 use holdfast_tests::harness::{Cluster, NodeOptions, Polled, Scratch, Shell, poll};
 
 use super::switchover::{check_returns_retired, following, switchover};
 use super::wait_cause;
+use crate::recovery::old_cluster::wait_quiet_period;
 use crate::recovery::quiet::back_up;
-use crate::recovery::{Successor, TIMEOUT, age_log, client, refusal, run};
+use crate::recovery::{NAMESPACE, Successor, TIMEOUT, age_log, client, put, refusal, run, wait_value};
 
 async fn check_refused(file: &str, scratch: &Scratch) -> Result<()> {
     let dir = scratch.path().join("restored").display().to_string();
@@ -94,4 +97,20 @@ async fn a_cluster_without_standbys_waits_for_a_notice_after_a_long_downtime() -
     let _restored = successor.start().await?;
     age_log(&old)?;
     check_returns_retired(&mut old).await
+}
+
+#[tokio::test]
+async fn a_restore_waits_for_a_longer_lease_that_only_a_standby_knows() -> Result<()> {
+    let mut primary = Cluster::start(1).await?;
+    let standby = following(&primary.endpoints(), &[]).await?;
+    let scratch = Scratch::new()?;
+    let file = back_up(&standby, &scratch).await?;
+    let _held = client(&primary)?.lock(NAMESPACE, "job").ttl(Duration::from_secs(3_000)).acquire().await?;
+    put(&client(&primary)?, "key", "later").await?;
+    wait_value(&client(&standby)?, "key", "later").await?;
+    primary.node_mut(0).kill()?;
+    let successor = Successor::new(NodeOptions::default())?;
+    run(&Shell::without_endpoint()?, &["restore", &file, "--data-dir", &successor.data_dir()]).await?;
+    let new = successor.start().await?;
+    wait_quiet_period(&client(&new)?, 2_900_000).await
 }
