@@ -214,7 +214,8 @@ impl Node {
             gossip: gossip_snapshot,
             following: Following::default(),
             findings: Default::default(),
-            last_lease_ms: Default::default(),
+            heeds_successors: old.heeds_successors(),
+            last_lease: Default::default(),
             ports,
         });
         let calls = RaftPeers::new(handle.clone(), pool, Arc::clone(&data), snapshots);

@@ -8,7 +8,7 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use holdfast_core::domain::{Applied, Command, OperatingCommand};
+use holdfast_core::domain::{Applied, Command};
 use holdfast_runtime::seeded_bugs::{SeededBug, active};
 
 use crate::{Handle, ProposeError, ReadError};
@@ -43,9 +43,8 @@ impl Handle {
         let may_precede_notice = if self.is_below_floor() {
             command.retires()
         } else {
-            // The wait can show a rival's leases, and the quiet period for them must begin before it ends.
-            command.works_when_retired()
-                || matches!(command, Command::Operate(OperatingCommand::Quiet { period_ms: 1.. }))
+            // The wait can show a rival's leases and tokens, and this cluster must allow for them before it ends.
+            command.works_when_retired() || matches!(command, Command::Operate(_))
         };
         if may_precede_notice || !self.may_be_replaced() { Ok(()) } else { Err(ProposeError::NotLeading) }
     }

@@ -171,6 +171,11 @@ impl OldClusters {
         Err(Fatal::new(ExitReason::Conflict, format!("{refusal}\n  note:  {advice}")))
     }
 
+    /// Returns whether a running successor of a replaced cluster is a reason not to start.
+    pub(crate) fn heeds_successors(&self) -> bool {
+        !self.clusters.is_empty() && !self.ignored.contains(&Check::Successor)
+    }
+
     /// Returns the revisions by which the clock has advanced since the restore, if a later restore may have granted locks by now.
     pub(crate) fn revisions_missed(&self) -> u64 {
         let now_ms = Timestamp::now().as_millisecond();

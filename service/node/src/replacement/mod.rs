@@ -6,10 +6,11 @@
 //! | `wait` | Grants no lock until the old leases have run out. |
 //! | `tell` | Retires the old cluster and lesser rivals, whenever they return. |
 //!
-//! `lease_record` is the old cluster's part: it records how long a successor must wait.
+//! `lease_record` is the old cluster's part: it records how long a successor must wait. `rivals` decides between two successors.
 
 mod ask;
 mod lease_record;
+mod rivals;
 mod tell;
 mod wait;
 

@@ -17,7 +17,7 @@ use holdfast_api::operating::{OperatingChange, OperatingRequest};
 use holdfast_api::succession::{HandoverRequest, ReplacedNotice, ReplacedView, SuccessorView};
 use holdfast_api::terminal::printable;
 use holdfast_core::Revision;
-use holdfast_core::domain::{Command, OperatingCommand, Predecessor, Replacement};
+use holdfast_core::domain::{Predecessor, Replacement};
 use holdfast_raft::OldLeases;
 use jiff::Timestamp;
 use parking_lot::Mutex;
@@ -201,13 +201,21 @@ impl Fence<'_> {
     async fn act_on(
         &self,
         endpoint: &str,
-        Answer { value, cluster_id, .. }: Answer<ReplacedView>,
+        Answer { value, cluster_id, revision, .. }: Answer<ReplacedView>,
     ) -> Duration {
         if self.is_forced() {
             self.wait_for_leases(&value).await;
+            if let Some(last) = revision.filter(|_| value.retired) {
+                self.service.rise_above(Revision::new(last)).await;
+            }
         }
         if value.outranks {
-            self.give_way(endpoint).await;
+            self.report(endpoint, "its first revision is higher, so stop or retire this cluster instead")
+                .await;
+            // The rival may not know this cluster's address. Only a certificate shows that the response is a rival's.
+            if self.is_secure() || !self.service.config.access_mode.is_secure() {
+                self.service.give_way(endpoint, "has a higher first revision").await;
+            }
             return SETTLED_PAUSE;
         }
         if value.needs_handover.is_some() {
@@ -223,35 +231,15 @@ impl Fence<'_> {
         SETTLED_PAUSE
     }
 
-    /// Retires this cluster in favour of a rival with a higher first revision. That may not know this one's address.
-    async fn give_way(&self, endpoint: &str) {
-        self.report(endpoint, "its first revision is higher, so stop or retire this cluster instead").await;
-        let raft = &self.service.raft;
-        // Only a certificate shows that the response is a rival's.
-        let is_trusted = self.is_secure() || !self.service.config.access_mode.is_secure();
-        if !is_trusted || raft.status().leading.is_none() {
-            return;
-        }
-        match Box::pin(raft.operate(Command::Operate(OperatingCommand::Retire))).await {
-            Ok(_) => {
-                tracing::error!(
-                    endpoint,
-                    "this cluster has retired itself, because a rival has a higher first revision"
-                );
-                raft.announce_commit();
-            }
-            // The next notice tries again.
-            Err(error) => tracing::debug!(%error, "cannot retire this cluster yet"),
-        }
-    }
-
     /// Waits for the leases in the response to a notice. Once this cluster grants locks, it is too late for that.
     async fn wait_for_leases(&self, old: &ReplacedView) {
         let service = self.service;
         let is_quiet = service.operating_view().quiet_remaining_ms > 0;
         if is_quiet {
-            // The quiet period was chosen with this cluster's own record at hand.
-            let unknown = old.longest_lease_ms.filter(|ms| service.recorded_lease_ms() < Some(*ms));
+            // The quiet period was chosen with this cluster's own record at hand, and covers the rest of an earlier one.
+            let is_latest = self.old.outranked_below == service.lineage().succession.rank();
+            let unknown =
+                old.longest_lease_ms.filter(|ms| is_latest && service.recorded_lease_ms() < Some(*ms));
             let age_ms = u64::try_from(self.began.elapsed().as_millis()).unwrap_or(u64::MAX);
             let rest = unknown.map(|ms| ms.saturating_sub(age_ms));
             service.stay_quiet_for(rest.max(old.earlier_leases_end_in_ms).unwrap_or(0)).await;
@@ -413,7 +401,7 @@ impl Fence<'_> {
     }
 }
 
-fn address_of(url: &str) -> &str {
+pub(super) fn address_of(url: &str) -> &str {
     url.split_once("://").map_or(url, |(_, address)| address)
 }
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use holdfast_api::duration;
 use holdfast_api::terminal::printable;
-use holdfast_core::domain::{Command, OperatingCommand, Replacement, Succession};
+use holdfast_core::domain::{OperatingCommand, Replacement, Succession};
 use holdfast_core::limits::QUIET_MS_MAX;
 use holdfast_raft::OldLeases;
 use holdfast_runtime::seeded_bugs::{SeededBug, active};
@@ -107,14 +107,9 @@ impl Service {
 
     /// Makes the quiet period last at least this long from now, if this node leads.
     pub(super) async fn stay_quiet_for(&self, ms: u64) {
-        if self.raft.status().leading.is_none() || ms <= self.operating_view().quiet_remaining_ms {
-            return;
-        }
-        let period_ms = ms.saturating_add(EXTENSION_SLACK_MS).min(QUIET_MS_MAX);
-        let command = Command::Operate(OperatingCommand::Quiet { period_ms });
-        // The next notice tries again.
-        if let Err(error) = Box::pin(self.raft.propose(command, None)).await {
-            tracing::debug!(%error, "cannot extend the quiet period");
+        if self.operating_view().quiet_remaining_ms < ms {
+            let period_ms = ms.saturating_add(EXTENSION_SLACK_MS).min(QUIET_MS_MAX);
+            self.operate_if_leading(OperatingCommand::Quiet { period_ms }).await;
         }
     }
 }

@@ -333,10 +333,6 @@ impl Operation for ChangeMembers {
         let Self { identity, id, change, expected } = self;
         let raft = &leader.raft;
         leader.check_privilege(identity, requester, Need::Admin)?;
-        // Only this node gets those calls, so another leader would grant locks.
-        if matches!(change, MemberChange::Add(_)) && raft.calling_old_member().is_some() {
-            leader.check_no_rival_serves()?;
-        }
         let changed = match change {
             MemberChange::Add(member) => raft.add_learner(*id, member.clone(), expected).await,
             MemberChange::Promote => raft.promote(*id, expected).await,

@@ -169,8 +169,10 @@ pub struct Service {
     pub(crate) gossip: Receiver<Arc<GossipSnapshot>>,
     pub(crate) following: Following,
     pub(crate) findings: crate::replacement::Findings,
-    /// The longest lease of a cluster that has ended for good, in milliseconds.
-    pub(crate) last_lease_ms: tokio::sync::OnceCell<u64>,
+    /// Whether this is the first start of a restored node that must not run beside another successor.
+    pub(crate) heeds_successors: bool,
+    /// The longest lease of a cluster that has ended for good, in milliseconds, and the time of the first notice since.
+    pub(crate) last_lease: tokio::sync::OnceCell<(u64, tokio::time::Instant)>,
     pub(crate) ports: crate::ports::MemberPorts,
 }
 

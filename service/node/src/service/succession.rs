@@ -18,6 +18,7 @@ use holdfast_raft::ClusterLineage;
 use holdfast_runtime::serving::Serving;
 use holdfast_runtime::tls::Tls;
 use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
 
 use crate::auth::{Authenticated, Identity};
 use crate::service::cluster::checked_cluster_id;
@@ -31,6 +32,8 @@ use crate::service::{
 
 /// The longest API address: a DNS name and a port.
 const ADDRESS_BYTES_MAX: usize = 260;
+/// The time after a cluster's end in which its leases are news to a successor. That may need it to elect a leader.
+const NEWS_TIME: Duration = Duration::from_secs(30);
 
 pub(crate) fn view_of_predecessor(predecessor: &Predecessor) -> PredecessorView {
     let mut view = PredecessorView::default();
@@ -118,8 +121,13 @@ impl Service {
             succession.compare(&notice.successor.cluster_id, &notice.cluster_id, rank, self.revision())
         });
         let is_outranked = standing == Some(Ordering::Less);
-        view.outranks =
-            standing == Some(Ordering::Greater) && matches!(self.node_state(), None | Some("no-leader"));
+        let is_higher = standing == Some(Ordering::Greater);
+        if is_higher && self.is_newcomer_beside(notice) {
+            let api = notice.successor.api.as_deref().filter(|api| is_address(api));
+            Box::pin(self.give_way(api.unwrap_or_default(), "was running before it")).await;
+        } else {
+            view.outranks = is_higher && matches!(self.node_state(), None | Some("no-leader"));
+        }
         // That successor has waited for this cluster's leases.
         let has_other_successor =
             succession.successor.as_ref().is_some_and(|it| it.cluster_id != notice.successor.cluster_id);
@@ -152,20 +160,26 @@ impl Service {
             }
         }
         view.retired = view.needs_handover.is_none();
-        match self.raft.since_service() {
-            Some(since) => view.leases_end_in_ms = self.leases_end_in_ms(since).await,
-            None if has_other_successor => {}
-            None => view.earlier_leases_end_in_ms = self.leases_end_in_ms(self.following.uptime()).await,
+        if let Some((longest_ms, ended_at)) = self.last_lease().await {
+            let rest = |since: Duration| longest_ms.checked_sub(u64::try_from(since.as_millis()).ok()?);
+            match self.raft.since_service() {
+                Some(since) if ended_at.elapsed() < NEWS_TIME => view.leases_end_in_ms = rest(since),
+                // An administrator may have ended the wait for them since.
+                Some(since) => view.earlier_leases_end_in_ms = rest(since),
+                None if has_other_successor => {}
+                None => view.earlier_leases_end_in_ms = rest(self.following.uptime()),
+            }
         }
         self.revised(view)
     }
 
-    /// Returns the time until a lease that was renewed this long ago has run out, if this node's cluster has ended for good.
-    async fn leases_end_in_ms(&self, since: Duration) -> Option<u64> {
-        let has_ended = self.is_replaced() || self.raft.is_removed();
-        let since_ms = u64::try_from(since.as_millis()).ok().filter(|_| has_ended)?;
-        let longest = async || self.known_leases().await.map(|leases| leases.longest_ms());
-        self.last_lease_ms.get_or_try_init(longest).await.ok()?.checked_sub(since_ms)
+    /// If this node's cluster has ended for good, returns its longest lease in milliseconds, and the time of the first notice since.
+    async fn last_lease(&self) -> Option<(u64, Instant)> {
+        if !self.is_replaced() && !self.raft.is_removed() {
+            return None;
+        }
+        let longest = async || self.known_leases().await.map(|leases| (leases.longest_ms(), Instant::now()));
+        self.last_lease.get_or_try_init(longest).await.ok().copied()
     }
 
     /// Returns why this node grants no locks, for the header `Node-State`.

@@ -4,6 +4,7 @@ mod moving;
 mod old_cluster;
 mod quiet;
 mod retirement;
+mod rivals;
 mod standby;
 mod survivor;
 

@@ -13,7 +13,7 @@ use super::{
     rejected, run,
 };
 
-async fn wait_health(node: &Client, text: &str) -> Result<()> {
+pub(super) async fn wait_health(node: &Client, text: &str) -> Result<()> {
     let shown = poll(text, TIMEOUT, async || {
         let health = format!("{:?}", node.cluster_health().await);
         if health.contains(text) { Polled::Ready(()) } else { Polled::NotYet(health) }
@@ -188,69 +188,6 @@ async fn of_two_restores_of_one_backup_the_second_does_not_start() -> Result<()>
     node.start()?;
     ensure!(node.wait_exit(TIMEOUT).await?.code() == Some(4) && node.log_tail().contains("has a successor"));
     Ok(())
-}
-
-/// Restores one backup twice, without a quiet period: at a new address, and then at the old one.
-async fn restore_twice(scratch: &Scratch) -> Result<(Successor, Cluster)> {
-    let mut old = Cluster::start(1).await?;
-    let file = back_up(&old, scratch).await?;
-    old.node_mut(0).kill()?;
-    let earlier = Successor::new(NodeOptions::default())?;
-    for dir in [earlier.data_dir(), old.nodes()[0].data_dir().display().to_string()] {
-        let restore = ["restore", &file, "--data-dir", &dir, "--force", "--quiet-period=0s"];
-        run(&Shell::without_endpoint()?, &restore).await?;
-    }
-    Ok((earlier, old))
-}
-
-#[tokio::test]
-async fn a_lower_rival_retires_itself_if_the_higher_one_does_not_know_it() -> Result<()> {
-    let scratch = Scratch::new()?;
-    let (earlier, mut later) = restore_twice(&scratch).await?;
-    let earlier = earlier.start().await?;
-    later.node_mut(0).start()?;
-    wait_health(&client(&earlier)?, "retired: true").await?;
-    rejected(put(&impatient(&client(&earlier)?), "key", "lost").await, "cluster-retired")?;
-    Ok(client(&later)?.lock(NAMESPACE, "job").acquire().await.map(drop)?)
-}
-
-#[tokio::test]
-#[ignore = "slow: make test-all"]
-async fn a_restore_that_starts_long_after_a_later_one_has_higher_tokens() -> Result<()> {
-    let scratch = Scratch::new()?;
-    let (earlier, mut later) = restore_twice(&scratch).await?;
-    // By default, the later one would grant its first lock no sooner.
-    tokio::time::sleep(Duration::from_secs(30)).await;
-    later.node_mut(0).start()?;
-    let held = client(&later)?.lock(NAMESPACE, "job").acquire().await?;
-    later.node_mut(0).kill()?;
-    let mut earlier = earlier.start().await?;
-    let next = client(&earlier)?.lock(NAMESPACE, "job").acquire().await?;
-    ensure!(held.fencing_token() < next.fencing_token());
-    earlier.node_mut(0).restart()?;
-    let last = client(&earlier)?.lock(NAMESPACE, "other").acquire().await?;
-    ensure!(next.fencing_token() < last.fencing_token());
-    Ok(())
-}
-
-#[tokio::test]
-async fn a_restored_node_that_restarts_beside_its_revived_source_waits_for_its_leases() -> Result<()> {
-    let mut old = Cluster::start(1).await?;
-    let scratch = Scratch::new()?;
-    let file = back_up(&old, &scratch).await?;
-    old.node_mut(0).kill()?;
-    let successor = Successor::new(NodeOptions::default())?;
-    let restore = ["restore", &file, "--data-dir", &successor.data_dir(), "--quiet-period=0s"];
-    run(&Shell::without_endpoint()?, &restore).await?;
-    let mut new = successor.start().await?;
-    new.node_mut(0).kill()?;
-    old.node_mut(0).start()?;
-    let _held = client(&old)?.lock(NAMESPACE, "job").ttl(Duration::from_secs(3_000)).acquire().await?;
-
-    new.node_mut(0).start()?;
-    let patient = client(&new)?.with_deadline(Duration::from_secs(10));
-    rejected(patient.lock(NAMESPACE, "job").acquire().await, "quiet-period")?;
-    wait_quiet_period(&client(&new)?, 2_900_000).await
 }
 
 #[tokio::test]
