@@ -41,10 +41,11 @@ const VOLUMES: [&str; 6] = ["backup", "client-ca", "data", "keys", "kubernetes",
 /// The directories in which those volumes are mounted.
 const MOUNT_PATHS: [&str; 3] = ["/backup", "/etc/holdfast", "/var/lib/holdfast"];
 /// The `HOLDFAST_` variables that may be set, by the start of the rest of their names.
-const SETTINGS: [&str; 16] = [
+const SETTINGS: [&str; 17] = [
     "AUDIT_",
     "COMPACTION_",
     "ETCD_MAX_",
+    "ETCD_PLAINTEXT_SNAPSHOTS",
     "ZOOKEEPER_MAX_",
     "CONSOLE",
     "DISK_RESERVE_",
