@@ -308,7 +308,7 @@ impl Service {
         if self.raft.status().leading.is_none()
             && let Err(error) = Box::pin(self.on_leader_once(&NoteOldMember(member))).await
         {
-            tracing::debug!(?error, "cannot tell the leader of an old member");
+            tracing::debug!(?error, "cannot report an old member to the leader");
         }
     }
 }
