@@ -114,9 +114,9 @@ test("revisions cannot exceed 2^53, and the highest ones are exact", async (t) =
   const highest = document.components.schemas.RaiseRevisionRequest.properties.revision.maximum;
   assert(2 ** 52 < highest && highest < Number.MAX_SAFE_INTEGER);
   for (const revision of [highest + 1, 2 ** 53]) {
-    await assert.rejects(node.cli("cluster", "raise-revision", String(revision)));
+    await assert.rejects(node.cli("cluster", "raise-revision", String(revision), "--force"));
   }
-  await node.cli("cluster", "raise-revision", String(highest));
+  await node.cli("cluster", "raise-revision", String(highest), "--force");
   const client = node.client(t);
   await client.withLock("highest", async ({ token, guard }) => {
     const text = await (await fetch(`${node.endpoint}/v1/namespaces/default/locks/highest`)).text();
