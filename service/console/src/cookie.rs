@@ -107,7 +107,7 @@ pub fn session(service: &Service, headers: &HeaderMap) -> Option<ProviderSession
 pub fn session_cookie(service: &Service, session: ProviderSession) -> Option<String> {
     Some(SESSION.issue(
         &*service.peer_keys()?,
-        &session.encode(service, SIGN_IN_TOKEN_BYTES_MAX)?,
+        &session.encode(&service.policy(), SIGN_IN_TOKEN_BYTES_MAX)?,
         SystemTime::now(),
     ))
 }

@@ -49,7 +49,7 @@ pub(crate) async fn authorize(Extension(context): WithContext, headers: HeaderMa
         context.service.peer_keys().ok_or_else(|| ConsoleError::not_found("This node has no peer key."))?;
     let next = Some(context.get("next")).filter(|next| next.len() <= NEXT_BYTES).unwrap_or_default();
     let attempt = SignInAttempt::new(context.get("issuer"), callback_url(&headers));
-    Ok(match Box::pin(context.service.authorization_url(&attempt)).await {
+    Ok(match Box::pin(context.service.auth().authorization_url(&attempt)).await {
         Ok(url) => {
             let cookie =
                 ATTEMPT.issue(&keys, &serde_json::json!([attempt, next]).to_string(), SystemTime::now());
@@ -94,7 +94,8 @@ async fn redeem(context: &Context, attempt: &SignInAttempt) -> std::result::Resu
         return Err(format!("the provider has refused it: {}", shorten(&reason, 300)));
     }
     let responder = Some(context.get("iss")).filter(|url| !url.is_empty());
-    let session = Box::pin(context.service.redeem_code(attempt, context.get("code"), responder)).await?;
+    let session =
+        Box::pin(context.service.auth().redeem_code(attempt, context.get("code"), responder)).await?;
     session_cookie(&context.service, session)
         .ok_or_else(|| "your groups that have bindings do not fit a cookie".to_owned())
 }

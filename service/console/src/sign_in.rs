@@ -47,7 +47,7 @@ pub(crate) async fn show(Extension(context): WithContext) -> Result<Screen> {
 pub(crate) async fn authenticate(context: &Context, token: &str) -> Result<Authenticated> {
     let Authenticated { is_tls, address, .. } = *context.caller.authenticated();
     let credentials = Credentials { bearer: Some(token.as_bytes()), certificate: None, is_tls, address };
-    Ok(Box::pin(context.service.authenticate(credentials, None)).await?)
+    Ok(Box::pin(context.service.auth().authenticate(credentials, None)).await?)
 }
 
 /// Returns the `Set-Cookie` header that signs in with a token, if that is valid.

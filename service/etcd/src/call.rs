@@ -304,7 +304,7 @@ async fn execute(
 /// Checks that this node can serve a call. Returns whether the call requires a leader.
 fn check_available(service: &Service, connection: &Connection, headers: &HeaderMap) -> Result<bool> {
     service.check_open()?;
-    if service.config().access_mode.is_enforced() && !connection.client.is_tls() {
+    if service.config().access.mode.is_enforced() && !connection.client.is_tls() {
         return Err(Status::new(
             Code::FailedPrecondition,
             "this node requires TLS; use an https:// endpoint",
@@ -391,7 +391,7 @@ async fn identify(
     let certificate = client.certificate();
     let credentials =
         Credentials { bearer, certificate, is_tls: client.is_tls(), address: Some(client.address()) };
-    let caller = match service.authenticate(credentials, None).await {
+    let caller = match service.auth().authenticate(credentials, None).await {
         Err(ServiceError::Unauthenticated(_)) if bearer.is_none() && certificate.is_none() => {
             return Err(Status::NO_CREDENTIAL);
         }

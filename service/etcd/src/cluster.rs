@@ -166,7 +166,7 @@ pub(crate) async fn move_leader(call: &Call, request: MoveLeaderRequest) -> Resu
 
 /// Returns the password, which the call was authenticated with, as the token.
 pub(crate) async fn authenticate(call: &Call, request: AuthenticateRequest) -> Result<AuthenticateResponse> {
-    if !call.service().config().access_mode.is_secure() {
+    if !call.service().config().access.mode.is_secure() {
         return Err(Status::AUTH_NOT_ENABLED);
     }
     Ok(AuthenticateResponse { header: call.current_header(), token: request.password })
@@ -175,6 +175,6 @@ pub(crate) async fn authenticate(call: &Call, request: AuthenticateRequest) -> R
 pub(crate) async fn auth_status(call: &Call, _: Empty) -> Result<AuthStatusResponse> {
     Ok(AuthStatusResponse {
         header: call.current_header(),
-        enabled: call.service().config().access_mode.is_secure(),
+        enabled: call.service().config().access.mode.is_secure(),
     })
 }

@@ -57,7 +57,7 @@ impl EtcdApi {
         let established = stop.run_until_cancelled(pending.establish(socket, IDLE_TIMEOUT));
         let Some((stream, client)) = established.await.flatten() else { return };
         let connection =
-            Connection::new(client, is_overflow, self.service.config().access_mode.is_enforced());
+            Connection::new(client, is_overflow, self.service.config().access.mode.is_enforced());
         tokio::select! {
             // A poll of the connection may close it, which must take effect before any other task runs.
             biased;
@@ -98,7 +98,7 @@ impl EtcdApi {
                 () = connection.stays_anonymous(ANONYMOUS_TIMEOUT) => {}
                 () = tokio::time::sleep(CLOSE_TIMEOUT), if connection.is_overflow => {}
                 () = sends_clients_away(&node), if is_http2 => {}
-                () = connection.certificate_expires(), if node.config().access_mode.is_enforced() => connection.expiring.cancel(),
+                () = connection.certificate_expires(), if node.config().access.mode.is_enforced() => connection.expiring.cancel(),
             }
             stopping.cancel();
             // HTTP/2 would wait for the client to acknowledge.

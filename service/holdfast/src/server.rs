@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use futures_util::future::LocalBoxFuture;
+use holdfast_config::NodeConfig;
 use holdfast_etcd::EtcdApi;
-use holdfast_node::config::NodeConfig;
 use holdfast_node::{ListenError, MemberListeners, Node, listen};
 use holdfast_rest::{App, Console, OpsPort};
 use holdfast_runtime::exit::{ExitReason, Fatal};

@@ -1,6 +1,6 @@
 //! Logging: one subscriber for the process, on standard error. A healthy node logs little.
 
-use holdfast_node::config::LogFormat;
+use holdfast_config::LogFormat;
 use holdfast_runtime::log_queue::LogQueue;
 pub(crate) use holdfast_runtime::log_queue::flush;
 use tracing_subscriber::EnvFilter;
@@ -38,10 +38,9 @@ fn with_crate_targets(filter: &str) -> String {
         let path = directive.strip_prefix("holdfast::")?;
         let (module, rest) = path.split_at(path.find([':', '=', '[']).unwrap_or(path.len()));
         Some(match module {
-            "cli" | "peer" | "raft" | "storage" => format!("holdfast_{path}"),
             "http" => format!("holdfast_rest{rest}"),
             "drain" | "exit" | "keys" | "socket" => format!("holdfast_runtime::{path}"),
-            _ => format!("holdfast_node::{path}"),
+            _ => format!("holdfast_{path},holdfast_node::{path}"),
         })
     };
     let added = filter.split(',').filter_map(in_crate);
@@ -57,8 +56,8 @@ mod tests {
         assert_eq!(with_crate_targets("info,holdfast=debug"), "info,holdfast=debug");
         let filter =
             "info,holdfast::raft::start=off,holdfast::http=debug,holdfast::keys,holdfast::leases=debug";
-        let added =
-            "holdfast_raft::start=off,holdfast_rest=debug,holdfast_runtime::keys,holdfast_node::leases=debug";
+        let added = "holdfast_raft::start=off,holdfast_node::raft::start=off,holdfast_rest=debug,holdfast_runtime::keys,\
+                     holdfast_leases=debug,holdfast_node::leases=debug";
         assert_eq!(with_crate_targets(filter), format!("{filter},{added}"));
     }
 }

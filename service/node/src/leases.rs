@@ -15,6 +15,7 @@ use holdfast_core::{LeaderId, Revision, SessionId, limits};
 use holdfast_raft::{Handle, Notice, Pacer, ProposeError, ReadError};
 use holdfast_runtime::scheduling::next_tick;
 use holdfast_runtime::seeded_bugs::{self, SeededBug};
+use holdfast_watch::{Feed, TreeFeed};
 use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Semaphore, SemaphorePermit, mpsc, watch};
@@ -24,7 +25,6 @@ use crate::metrics::ActivityMetrics;
 use crate::revoking::Revoking;
 use crate::service::{Service, ServiceError};
 use crate::waits::Waits;
-use crate::watch::{Feed, TreeFeed};
 
 /// The clock of stalls is read at least this often, and so are the deadlines.
 const CHECK_PERIOD: Duration = Duration::from_millis(100);

@@ -7,42 +7,40 @@
 
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use holdfast_core::domain::{Command, HistoryCommand};
-use holdfast_core::limits::CONVERT_ROWS_MAX;
+use holdfast_auth::audit::Audit;
+use holdfast_auth::{AuthCounters, Authenticator};
+use holdfast_config::NodeConfig;
+use holdfast_gossiper::{GossipCounters, Gossiper, GossiperParts};
 use holdfast_peer::{self as peer, PeerIdentity, PeerKeys, PeerMetrics, PeerPool};
-use holdfast_raft::{
-    self as raft, ClassifiedError, Handle, RaftCounters, RaftPeers, StartError, StartedRaft,
+use holdfast_raft::exit::{
+    damage_advice, data_refused, open_failed, start_failed, stopped_by, storage_failed,
 };
+use holdfast_raft::{self as raft, Handle, RaftCounters, RaftPeers, StartedRaft};
+use holdfast_restore::OldClusters;
+use holdfast_rollout::Rollouts;
 use holdfast_runtime::drain::{DrainControl, DrainStage, drain};
 use holdfast_runtime::exit::{ExitReason, Fatal};
 use holdfast_runtime::keys;
 use holdfast_runtime::tls::Tls;
 use holdfast_storage::data_dir::{DataDir, ExpectedIdentity, OpenError, StandbyMarker};
 use holdfast_storage::encryption::Keys;
-use holdfast_storage::record::FailureKind;
 use holdfast_storage::space::{DiskSize, Fullness, Space};
+use holdfast_succession::{Downtime, Rivals, Standby, StandbyParts, is_replaced_member, log_start_over};
+use holdfast_watch::{Feed, TreeFeed};
 use tokio::net::TcpListener;
-use tokio::sync::{Notify, oneshot, watch};
+use tokio::sync::{oneshot, watch};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::audit::Audit;
-use crate::auth::Authenticator;
-use crate::config::NodeConfig;
-use crate::gossip::{self, Gossiper};
 use crate::leases::Leases;
 use crate::metrics::{ActivityMetrics, Metrics};
 use crate::ports::{MemberListeners, MemberPorts};
-use crate::ready::silence_max;
-use crate::replacement::{self, Downtime, OldClusters};
 use crate::service::{Apis, DenialLog, Forwarder, Service};
-use crate::standby::{self, Following};
 use crate::waits::Waits;
-use crate::watch::{Feed, TreeFeed};
 
 /// How long a stopping node is unready before it rejects new requests, so that load balancers can notice.
 const UNREADY_PERIOD: Duration = Duration::from_secs(2);
@@ -53,14 +51,6 @@ const RAFT_STOP_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often the node checks that its disk is still usable.
 const STORAGE_CHECK_PERIOD: Duration = Duration::from_millis(500);
 
-/// The remedy for a node whose data is lost.
-const REPLACE_ADVICE: &str = "if the cluster has a quorum without this node, remove it from the cluster and \
-                              start a new node with an empty data directory";
-/// The same for a standby, which is no member.
-const RELOAD_ADVICE: &str = "if its primary is intact, start this standby with an empty data directory";
-/// The remedy for a node that lacks an encryption key.
-const KEY_ADVICE: &str =
-    "the data is intact, so keep it, and start the node with an --encryption-key-file that has this key";
 /// The warning that goes with an invalid encryption key file.
 const KEY_FILE_ADVICE: &str =
     "a new key cannot read data that is already encrypted, so mend that file rather than replace it";
@@ -106,10 +96,9 @@ impl Node {
             keys::follow("encryption-key-file", config.encryption_key_file.as_deref(), &mut loops)
                 .await
                 .map_err(|error| Fatal::new(error.exit, format!("{}; {KEY_FILE_ADVICE}", error.reason)))?;
-        let tls = Tls::follow(config.access_mode, config.tls.as_ref(), &mut loops).await?;
+        let tls = Tls::follow(config.access.mode, config.tls.as_ref(), &mut loops).await?;
         let readable_secrets = crate::warnings::readable_secrets(&config).into();
-        let auth = Authenticator::new(admin_tokens);
-        let audit = Audit::start(&config)?;
+        let audit = Arc::new(Audit::start(&config.name, &config.access)?);
         let data = open_data(&config, Keys::new(encryption_keys)).await?;
         let listeners = match listeners {
             None if !data.is_standby() => Some(MemberListeners::bind(&config)?),
@@ -160,18 +149,19 @@ impl Node {
         let feed = Feed::new(handle.applied().revision);
         let tree_feed = TreeFeed::new(config.zookeeper.as_ref().map(|zookeeper| zookeeper.namespace.clone()));
         let stop_peers = CancellationToken::new();
-        let gossip_counters = Arc::<gossip::GossipCounters>::default();
+        let gossip_counters = Arc::<GossipCounters>::default();
         let activity = Arc::new(ActivityMetrics::new(handle.clone()));
+        let auth_counters = Arc::new(AuthCounters::default());
         let metrics = Arc::new(Metrics::new(
             &identity.node_id.to_string(),
             (Arc::clone(&activity), counters),
             Arc::clone(&peer_metrics),
             Arc::clone(&gossip_counters),
             tls.as_ref(),
-            &auth,
+            &auth_counters,
             &audit,
         ));
-        let parts = gossip::GossiperParts {
+        let parts = GossiperParts {
             keys: gossip_keys,
             raft: handle.clone(),
             data: Arc::clone(&data),
@@ -181,7 +171,28 @@ impl Node {
         };
         let (gossiper, gossip_snapshot) = Gossiper::new(&config, parts);
         loops.spawn(gossiper.run(awaited.gossip));
-        let service = Arc::new_cyclic(|this| Service {
+        let config = Arc::new(config);
+        let standby = Arc::new(Standby::new(StandbyParts {
+            config: Arc::clone(&config),
+            data: Arc::clone(&data),
+            raft: handle.clone(),
+            peers: pool.clone(),
+            drain: drain.clone(),
+            tls: tls.clone(),
+            bind_ports: ports.for_standby(Arc::clone(&config)),
+        }));
+        let rivals =
+            Rivals::new(Arc::clone(&config), handle.clone(), Arc::clone(&standby), old.heeds_successors());
+        let rollouts = Rollouts::new(handle.clone(), Arc::clone(&audit));
+        let service = Arc::new_cyclic(|this: &Weak<Service>| Service {
+            auth: Arc::new(Authenticator::new(
+                &config.access,
+                admin_tokens,
+                handle.clone(),
+                this.clone(),
+                Arc::clone(&audit),
+                auth_counters,
+            )),
             this: this.clone(),
             node_id: identity.node_id,
             config,
@@ -197,7 +208,6 @@ impl Node {
             peer_keys,
             readable_secrets,
             layerings: Default::default(),
-            auth,
             audit,
             denials: DenialLog::default(),
             admission: Arc::default(),
@@ -207,16 +217,11 @@ impl Node {
             was_etcd_ready: false.into(),
             apis: Apis::default(),
             validators: Default::default(),
-            consumers: Default::default(),
-            config_release_waiters: Default::default(),
-            leader_changed: Notify::new(),
+            rollouts,
             metrics,
             gossip: gossip_snapshot,
-            following: Following::default(),
-            findings: Default::default(),
-            heeds_successors: old.heeds_successors(),
-            last_lease: Default::default(),
-            ports,
+            standby,
+            rivals,
         });
         let calls = RaftPeers::new(handle.clone(), pool, Arc::clone(&data), snapshots);
         let calls = Arc::new(calls.with_forwarding(service.forward_handler()));
@@ -227,10 +232,9 @@ impl Node {
             }
         });
         loops.spawn(leases.follow(handle.clone(), waits, feed, tree_feed, activity, notices));
-        loops.spawn(handle.manage_space());
         loops.spawn(async { drop(watcher.await) });
         loops.spawn(async { drop(read_index_task.await) });
-        start_background_tasks(&service, &mut loops);
+        crate::tasks::start(&service, &mut loops);
         Ok(Self {
             service,
             control,
@@ -262,7 +266,7 @@ impl Node {
     pub async fn ended(&self) -> NodeEnd {
         tokio::select! {
             fatal = self.failed() => NodeEnd::Failed(fatal),
-            () = self.service.following.starts_over.cancelled() => NodeEnd::StartsOver,
+            () = self.service.standby.must_start_over() => NodeEnd::StartsOver,
         }
     }
 
@@ -368,19 +372,6 @@ impl Node {
     }
 }
 
-fn storage_failed(ClassifiedError { kind, message, .. }: ClassifiedError) -> Fatal {
-    match kind {
-        FailureKind::Damaged => stopped_by(ExitReason::DataDamaged, &message),
-        FailureKind::Newer => stopped_by(ExitReason::DataNewer, &message),
-        FailureKind::KeyMissing => stopped_by(ExitReason::KeyMissing, &format!("{message}; {KEY_ADVICE}")),
-        FailureKind::Nothing => stopped_by(ExitReason::StorageFailed, &message),
-    }
-}
-
-fn stopped_by(exit: ExitReason, reason: &str) -> Fatal {
-    Fatal::new(exit, format!("node stopped on a fatal error: {reason}"))
-}
-
 /// Sets up the disk reserve and measures the disk, before the databases are opened.
 fn manage_volume(config: &NodeConfig, data: &DataDir) -> Result<(), Fatal> {
     let place = config.data_dir.display();
@@ -406,9 +397,9 @@ fn manage_volume(config: &NodeConfig, data: &DataDir) -> Result<(), Fatal> {
 
 async fn open_data(config: &NodeConfig, keys: Keys) -> Result<Arc<DataDir>, Fatal> {
     let mut data = blocking(config, open_directory).await?;
-    if let Some(is_kept) = standby::is_replaced_member(config, &data).await {
+    if let Some(is_kept) = is_replaced_member(config, &data).await {
         data = blocking(config, move |config| {
-            standby::log_start_over(&data.start_over(is_kept)?, is_kept);
+            log_start_over(&data.start_over(is_kept)?, is_kept);
             drop(data);
             open_directory(config)
         })
@@ -465,161 +456,4 @@ async fn bootstrap_restored(config: &NodeConfig, data: &Arc<DataDir>, skipped: u
             .map_err(|error| start_failed(&config.data_dir, &error, damage_advice(config.standby.is_some())))
     };
     blocking_step(config, bootstrap).await
-}
-
-/// Returns the remedy for damaged data.
-pub const fn damage_advice(is_standby: bool) -> &'static str {
-    if is_standby { RELOAD_ADVICE } else { REPLACE_ADVICE }
-}
-
-/// Returns the exit reason for a member's data directory that cannot be used.
-pub fn data_refused(error: &OpenError) -> Fatal {
-    open_failed(error, REPLACE_ADVICE)
-}
-
-/// The same for any node. `if_damaged` is the remedy for damage.
-pub fn open_failed(error: &OpenError, if_damaged: &str) -> Fatal {
-    let exit = match error {
-        OpenError::InUse { .. } => ExitReason::DataInUse,
-        OpenError::Unwritable { .. } | OpenError::Io { .. } | OpenError::Create(_) => {
-            ExitReason::DataUnwritable
-        }
-        OpenError::AnotherCluster { .. }
-        | OpenError::AnotherNode { .. }
-        | OpenError::OtherRole { .. }
-        | OpenError::AwaitsHandover { .. }
-        | OpenError::NotOurs { .. } => ExitReason::DataForeign,
-        OpenError::Newer { .. } => ExitReason::DataNewer,
-        OpenError::Older { .. } => ExitReason::DataOlder,
-        OpenError::Damaged { .. } | OpenError::Missing { .. } => ExitReason::DataDamaged,
-    };
-    let advice = if exit == ExitReason::DataDamaged { format!("; {if_damaged}") } else { String::new() };
-    Fatal::new(exit, format!("{error}; the data directory was not changed{advice}"))
-}
-
-/// Returns the exit reason for data that cannot be opened. `if_damaged` is the remedy for damage.
-pub(crate) fn start_failed(dir: &Path, error: &StartError, if_damaged: &str) -> Fatal {
-    if let StartError::Data(error) = error {
-        return open_failed(error, if_damaged);
-    }
-    let (exit, advice) = match error.failure_kind() {
-        FailureKind::Damaged => (ExitReason::DataDamaged, if_damaged),
-        FailureKind::Newer => (ExitReason::DataNewer, "run the version that wrote the data, or a later one"),
-        FailureKind::KeyMissing => (ExitReason::KeyMissing, KEY_ADVICE),
-        FailureKind::Nothing => (
-            ExitReason::StorageFailed,
-            "the data may be intact: check the disk, its free space and its mount, then restart the node",
-        ),
-    };
-    let dir = dir.display();
-    Fatal::new(
-        exit,
-        format!("cannot start with data directory {dir}: {error}; nothing was changed; {advice}"),
-    )
-}
-
-/// Starts the tasks that run for the life of the node.
-fn start_background_tasks(service: &Arc<Service>, loops: &mut JoinSet<()>) {
-    let handle = &service.raft;
-    loops.spawn(service.feed.clone().wake());
-    loops.spawn(Arc::clone(service).wake_consumers());
-    loops.spawn(handle.clone().scrub_after_erasures());
-    loops.spawn(Arc::clone(service).audit_key_changes());
-    loops.spawn(handle.clone().manage_encryption());
-    loops.spawn(handle.clone().bound_log(service.config.raft));
-    loops.spawn(handle.clone().run_integrity_scan());
-    loops.spawn(crate::warnings::run(Arc::clone(service)));
-    if !handle.is_standby() {
-        return start_member_tasks(service, loops);
-    }
-    let service = Arc::clone(service);
-    loops.spawn(async move {
-        let mut tasks = JoinSet::new();
-        tasks.spawn(standby::follow(Arc::clone(&service)));
-        tasks.spawn(standby::find_promoted_standby(Arc::clone(&service)));
-        service.raft.wait_until_member().await;
-        start_member_tasks(&service, &mut tasks);
-        while tasks.join_next().await.is_some() {}
-    });
-}
-
-/// Starts the tasks that lead, or contact other members.
-fn start_member_tasks(service: &Arc<Service>, loops: &mut JoinSet<()>) {
-    let handle = &service.raft;
-    let peers = &service.peers;
-    let settings = &service.config.raft;
-    let signaller = Arc::clone(service);
-    loops.spawn(async move { signaller.signal_leader_changes().await });
-    loops.spawn(service.waits.clone().close_expired());
-    loops.spawn(Arc::clone(service).withdraw_unconfirmed());
-    loops.spawn(service.leases.clone().expire(handle.clone()));
-    loops.spawn(Arc::clone(service).compact_periodically());
-    loops.spawn(Arc::clone(service).convert_history());
-    loops.spawn(Arc::clone(service).drive_rollouts());
-    loops.spawn(initialize_store(handle.clone(), Arc::clone(service)));
-    loops.spawn(handle.clone().rise_to_floor());
-    loops.spawn(Arc::clone(service).fetch_keys());
-    loops.spawn(Arc::clone(service).compare_settings());
-    loops.spawn(Arc::clone(service).advertise_etcd());
-    loops.spawn(Arc::clone(service).create_tree());
-    loops.spawn(Arc::clone(service).delete_containers());
-    loops.spawn(replacement::retire_predecessors(Arc::clone(service)));
-    loops.spawn(replacement::forget_old_leases(Arc::clone(service)));
-    loops.spawn(standby::follow_successor(Arc::clone(service)));
-
-    let silence_max = silence_max(settings.election_ms_max);
-    loops.spawn(handle.clone().watch_quorum(silence_max));
-    loops.spawn(handle.clone().check_quorum());
-    loops.spawn(handle.clone().replace_silent_leaders());
-    loops.spawn(handle.clone().monitor_health());
-    loops.spawn(handle.clone().finish_joint_changes());
-    loops.spawn(handle.clone().detect_removal(peers.clone(), silence_max));
-    loops.spawn(forget_removed(handle.clone(), peers.clone()));
-    loops.spawn(handle.clone().follow_addresses(service.config.member()));
-
-    loops.spawn(handle.clone().run_consistency_check(peers.clone()));
-    loops.spawn(handle.clone().avoid_leading_while_withdrawn(settings.election_ms_max));
-}
-
-/// Closes the connections to nodes that are no longer members. Runs for the life of the node.
-async fn forget_removed(handle: Handle, peers: PeerPool) {
-    let mut status = handle.watch_status();
-    let mut seen = None;
-    loop {
-        let now = Arc::clone(&status.borrow_and_update());
-        if seen.as_ref() != Some(&now.membership.log_id) {
-            peers.retain(|node| now.membership.members.contains_key(&node));
-            seen = Some(now.membership.log_id.clone());
-        }
-        if status.changed().await.is_err() {
-            return;
-        }
-    }
-}
-
-/// Proposes the identity of a new store when this node becomes its leader. Ends once the store has one.
-async fn initialize_store(handle: Handle, service: Arc<Service>) {
-    let mut status = handle.watch_status();
-    loop {
-        if status.wait_for(|status| status.leading.is_some()).await.is_err() {
-            return;
-        }
-        let is_initialized = handle.read(|view| Ok(view.meta()?.is_founded()));
-        if !matches!(is_initialized, Ok(false)) {
-            return;
-        }
-        let Some(cluster_id) = service.data.cluster_id() else { return };
-        let history_id = crate::backup::new_history_id();
-        service.consumers.founded_by(handle.status().leading);
-        let command = Command::Found { cluster_id, history_id, settings: service.config.bootstrap.clone() };
-        if let Err(error) = Box::pin(handle.found(command, service.config.level_max)).await {
-            tracing::debug!(%error, "failed to initialize the store; retrying");
-            tokio::time::sleep(Duration::from_millis(100)).await;
-        } else if handle.read(|view| view.is_conversion_due()) == Ok(true) {
-            // A new store has no history to convert. If this fails, `convert_history` finds that out later.
-            let _ = handle
-                .propose(Command::History(HistoryCommand::Convert { rows: CONVERT_ROWS_MAX }), None)
-                .await;
-        }
-    }
 }

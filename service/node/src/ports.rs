@@ -1,14 +1,15 @@
 //! The ports that only a member has: for peers, gossip and ZooKeeper clients. A standby opens them when it becomes a member.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 
+use holdfast_config::NodeConfig;
+use holdfast_gossiper as gossip;
 use holdfast_runtime::exit::{ExitReason, Fatal};
+use holdfast_succession::BindPorts;
 use parking_lot::Mutex;
 use tokio::net::TcpListener;
 use tokio::sync::oneshot;
-
-use crate::config::NodeConfig;
-use crate::gossip;
 
 /// The bound sockets of those ports.
 pub struct MemberListeners {
@@ -53,6 +54,17 @@ impl MemberPorts {
         let awaited =
             AwaitedPorts { peers: awaited_peers, gossip: awaited_gossip, zookeeper: awaited_zookeeper };
         (Self(Mutex::new(Some(Senders { peers, gossip, zookeeper }))), awaited)
+    }
+
+    /// Returns the way in which a standby gets these ports.
+    pub(crate) fn for_standby(self, config: Arc<NodeConfig>) -> BindPorts {
+        let ports = Arc::new(self);
+        Box::new(move || {
+            let listeners =
+                MemberListeners::bind(&config).map_err(|error| format!("{error} (--{})", error.field))?;
+            let ports = Arc::clone(&ports);
+            Ok(Box::new(move || ports.open(listeners)))
+        })
     }
 
     /// Starts serving on the sockets. Only the first call has an effect.

@@ -82,8 +82,8 @@ impl Waits {
         self.counted.lock().clear();
     }
 
-    /// Stops counting the requests that are not renewed. Runs for the life of the node.
-    pub(crate) async fn close_expired(self) {
+    /// Stops counting the requests that are not renewed. A job of the leader.
+    pub(crate) async fn close_expired(&self) {
         loop {
             tokio::time::sleep(RENEW_PERIOD).await;
             let now = Instant::now();

@@ -6,17 +6,16 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_auth::EXPIRY_NOTICE;
+use holdfast_config::{AccessMode, NodeConfig};
 use holdfast_core::access::{Kind, Spec};
 use holdfast_runtime::scheduling::next_tick;
-use jiff::{SignedDuration, Timestamp};
+use jiff::Timestamp;
 
-use crate::config::{AccessMode, NodeConfig};
 use crate::service::Service;
 
 const CHECK_PERIOD: Duration = Duration::from_secs(1);
 const FILE_CHECK_PERIOD: Duration = Duration::from_secs(5);
-/// The time before the expiry of a credential from which a node warns. For a certificate, it is at most a quarter of its lifetime.
-pub(crate) const EXPIRY_NOTICE: SignedDuration = SignedDuration::from_hours(14 * 24);
 
 /// Returns the flags whose secret files every user of the host can read.
 pub(crate) fn readable_secrets(config: &NodeConfig) -> Vec<&'static str> {
@@ -65,7 +64,7 @@ impl Service {
                 "runs with --access open at --{flag} {addr}, so any client that reaches it can read every key and end every lock"
             ));
         }
-        if config.access_mode == AccessMode::Permissive {
+        if config.access.mode == AccessMode::Permissive {
             settings.push("runs with --access permissive, which protects no data".to_owned());
         }
         settings.extend(self.credential_warnings());
@@ -73,7 +72,7 @@ impl Service {
             .raft
             .scrub_failure()
             .map(|why| ("erase", format!("still has erased values in its files: {why}")));
-        let overlap = self.findings.overlap().map(|detail| ("overlap", detail));
+        let overlap = self.rivals.overlap().map(|detail| ("overlap", detail));
         settings.into_iter().map(|detail| ("settings", detail)).chain(erase).chain(overlap).collect()
     }
 
@@ -94,7 +93,7 @@ impl Service {
                     .push(format!("needs new files, because the certificate in {flag} expires at {expiry}"));
             }
         }
-        warnings.extend(self.describe_expiring_tokens());
+        warnings.extend(self.auth.describe_expiring_tokens());
         let suspended = self
             .policy()
             .records(Kind::Token)

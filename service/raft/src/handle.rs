@@ -9,7 +9,7 @@ use holdfast_core::domain::{
     Applied, Command, EtcdCommand, Fault, HistoryCommand, LockCommand, Proposal, ReplayKey, TreeAction,
     TreeCommand, View,
 };
-use holdfast_core::{LeaderId, LogTime, limits};
+use holdfast_core::{LeaderId, LogTime, NodeId, Revision, limits};
 use holdfast_peer::PeerPool;
 use holdfast_runtime::seeded_bugs::{self, SeededBug};
 use holdfast_storage::data_dir::DataDir;
@@ -19,7 +19,7 @@ use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{LinearizableReadError, RaftError};
 use openraft::raft::linearizable_read::LinearizerOption;
 use parking_lot::Mutex;
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::{Notify, Semaphore, watch};
 
 use crate::applied::{AppliedPosition, ClusterLineage};
 use crate::counters::{IncomingBytes, RaftCounters};
@@ -55,11 +55,6 @@ pub(crate) const PROPOSE_TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a read waits for the revision that it asks for.
 const REVISION_TIMEOUT: Duration = Duration::from_secs(5);
-
-tokio::task_local! {
-    /// The argument of [`Handle::only_in_term`].
-    static PROPOSAL_TERM: u64;
-}
 
 /// The reason why a proposal has no outcome.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -245,6 +240,8 @@ pub(super) struct Inner {
     pub(super) scrubbed: AtomicU64,
     pub(super) scrub_failure: Mutex<Option<String>>,
     status: watch::Receiver<Arc<Status>>,
+    /// Notified after each change of [`Status::leadership`].
+    pub(super) leadership_changed: Arc<Notify>,
     applied: watch::Receiver<AppliedPosition>,
     releases_changed: watch::Receiver<()>,
     policy: watch::Receiver<Arc<Policy>>,
@@ -278,6 +275,7 @@ pub(super) struct HandleParts {
     pub(super) consistency: ConsistencyCheck,
     pub(super) levels: Arc<Levels>,
     pub(super) status: watch::Receiver<Arc<Status>>,
+    pub(super) leadership_changed: Arc<Notify>,
     pub(super) applied: watch::Receiver<AppliedPosition>,
     pub(super) lineage: watch::Receiver<Arc<ClusterLineage>>,
     pub(super) is_standby: watch::Sender<bool>,
@@ -311,6 +309,7 @@ impl Handle {
             consistency,
             levels,
             status,
+            leadership_changed,
             applied,
             lineage,
             is_standby,
@@ -344,6 +343,7 @@ impl Handle {
                 scrubbed: AtomicU64::new(0),
                 scrub_failure: Mutex::default(),
                 status,
+                leadership_changed,
                 applied,
                 releases_changed,
                 policy,
@@ -382,6 +382,21 @@ impl Handle {
     /// Returns the position up to which this node has applied the log.
     pub fn applied(&self) -> AppliedPosition {
         *self.inner.applied.borrow()
+    }
+
+    /// Returns the revision that this node has applied.
+    pub fn revision(&self) -> Revision {
+        self.applied().revision
+    }
+
+    /// Returns the id of this node.
+    pub fn node_id(&self) -> NodeId {
+        self.inner.status.borrow().node
+    }
+
+    /// Returns the id of the cluster, once this node belongs to one. It changes only on a standby, at a takeover.
+    pub fn cluster_id(&self) -> Option<String> {
+        self.inner.data.cluster_id()
     }
 
     /// Returns the cluster of this node's state, with its predecessors and its successor.
@@ -459,10 +474,14 @@ impl Handle {
         }
     }
 
-    /// Runs `work` so that its proposals fail with [`ProposeError::NotLeading`] in any other term. Tasks that it spawns are
-    /// not restricted.
-    pub fn only_in_term<F: Future>(term: u64, work: F) -> impl Future<Output = F::Output> {
-        PROPOSAL_TERM.scope(term, work)
+    /// Returns the replicated clock for display. A node that does not lead adds the time since it applied the last entry.
+    pub fn current_time(&self) -> LogTime {
+        if self.status().leading.is_some() {
+            return self.log_time();
+        }
+        let applied = self.applied();
+        let elapsed_ms = applied.at.map_or(0, |at| at.elapsed().as_millis());
+        applied.time.after_ms(u64::try_from(elapsed_ms).unwrap_or(u64::MAX))
     }
 
     /// Appends a command to the log, and waits until it is committed and applied on this node.
@@ -505,7 +524,7 @@ impl Handle {
             return Err(ProposeError::Overloaded);
         }
         let _space = self.admit_command(&proposal.command, bytes.len()).await?;
-        let term = PROPOSAL_TERM.try_with(|term| *term).unwrap_or(leader.term.0);
+        let term = Self::bound_term().unwrap_or(leader.term.0);
         let is_large = bytes.len() >= RECHECKED_BYTES_MIN;
         let mut proposed = self.inner.proposer.propose(&self.raft, bytes, priority, term);
         // Checked after queueing, so that a concurrent quorum loss either rejects this proposal or is seen here.

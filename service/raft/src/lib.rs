@@ -17,10 +17,12 @@ mod counters;
 mod disk;
 mod encryption;
 mod entry_id;
+pub mod exit;
 mod failure;
 mod fencing;
 mod handle;
 mod health;
+mod leadership;
 mod membership;
 mod milestones;
 #[doc(hidden)]

@@ -26,6 +26,16 @@ impl Handle {
         self.applied().operating.is_retired
     }
 
+    /// Returns whether this node's cluster has a successor that no longer needs it, so that the node should get no requests.
+    pub fn is_replaced(&self) -> bool {
+        !self.is_standby() && self.lineage().succession.successor.as_ref().is_some_and(|it| !it.is_waiting)
+    }
+
+    /// Returns the rest of the quiet period, in milliseconds.
+    pub fn quiet_remaining_ms(&self) -> u64 {
+        self.applied().operating.quiet_until.ms_since(self.current_time())
+    }
+
     pub(crate) fn check_not_retired(&self) -> Result<(), ReadError> {
         self.note_request();
         if self.is_retired() {

@@ -16,11 +16,10 @@ use openraft::async_runtime::Instant as _;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::storage::RaftLogStorage as _;
 use openraft::{Config, RaftMetrics, ServerState, SnapshotPolicy};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{Notify, mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-use crate::RaftConfig;
 use crate::applied::{AppliedPosition, NOTICES_MAX, Notice};
 use crate::counters::RaftCounters;
 use crate::handle::{Handle, HandleParts, confirm};
@@ -39,7 +38,7 @@ use crate::snapshots::{SnapshotSource, meta_of};
 use crate::state_machine::{StateMachine, StateMachineParts, applied_row};
 use crate::status::{Membership, Role, Status};
 use crate::types::{LogId, SnapshotMeta, StoredMembership, TypeConfig, Vote};
-use crate::{ClassifiedError, HoldfastRaft, ReadError, codec};
+use crate::{ClassifiedError, HoldfastRaft, RaftConfig, ReadError, codec};
 
 /// How long a follower may take to install a snapshot, in milliseconds.
 const INSTALL_SNAPSHOT_MS: u64 = 300_000;
@@ -234,11 +233,13 @@ pub async fn start(
         data.is_standby(),
     );
     let (status, status_watch) = watch::channel(Arc::new(first));
+    let leadership_changed = Arc::new(Notify::new());
     let watching = watch_status(
         raft.clone(),
         applied_watch.clone(),
         withdrawn,
         status,
+        Arc::clone(&leadership_changed),
         Arc::clone(&counters),
         is_standby.subscribe(),
     );
@@ -267,6 +268,7 @@ pub async fn start(
         consistency,
         levels,
         status: status_watch,
+        leadership_changed,
         applied: applied_watch,
         lineage: lineage_watch,
         is_standby,
@@ -387,6 +389,7 @@ async fn watch_status(
     mut applied: watch::Receiver<AppliedPosition>,
     mut withdrawn: watch::Receiver<bool>,
     status: watch::Sender<Arc<Status>>,
+    leadership_changed: Arc<Notify>,
     counters: Arc<RaftCounters>,
     mut role: watch::Receiver<bool>,
 ) {
@@ -400,6 +403,7 @@ async fn watch_status(
             status_of(&metrics.borrow_watched(), *applied.borrow_and_update(), is_withdrawn, is_standby);
         let stopped = now.fatal.is_some();
         let published_at = Instant::now();
+        let is_new_leadership = status.borrow().leadership() != now.leadership();
         status.send_if_modified(|before| {
             if let Some(leader) = now.leader
                 && before.leader != now.leader
@@ -412,6 +416,9 @@ async fn watch_status(
             *before = Arc::new(now);
             changed
         });
+        if is_new_leadership {
+            leadership_changed.notify_waiters();
+        }
         if stopped {
             return;
         }

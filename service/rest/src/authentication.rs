@@ -77,7 +77,7 @@ pub(crate) async fn identify(
         address: Some(connection.address()),
     };
     let request_id = headers.get(respond::REQUEST_ID).and_then(|id| id.to_str().ok());
-    let caller = service.authenticate(credentials, request_id).await?;
+    let caller = service.auth().authenticate(credentials, request_id).await?;
     if !mode.is_secure() {
         return Ok(Identified { caller, account: None });
     }

@@ -45,7 +45,7 @@ pub(crate) async fn status(State(app): State<Arc<App>>, request: Request) -> Res
     health.has_standbys = app.service.has_standbys();
     let config = app.service.config();
     health.zookeeper_plaintext =
-        config.access_mode.is_secure() && config.zookeeper.as_ref().is_some_and(|api| api.allows_plaintext);
+        config.access.mode.is_secure() && config.zookeeper.as_ref().is_some_and(|api| api.allows_plaintext);
     Ok(respond::json(StatusCode::OK, &health, revision))
 }
 

@@ -84,7 +84,7 @@ pub(crate) async fn handle(
     if let Some(session) =
         (console.session)(&app.service, request.headers()).filter(|_| connection.is_tls() && !is_exempt)
     {
-        match Box::pin(app.service.resume_sign_in(session, connection.address())).await {
+        match Box::pin(app.service.auth().resume_sign_in(session, connection.address())).await {
             Ok((caller, refreshed)) => {
                 connection.mark_identified();
                 let identified = Identified { account: app.service.account(&caller.requester), caller };
@@ -129,7 +129,7 @@ async fn identify(
     {
         headers.insert(AUTHORIZATION, bearer);
     }
-    let is_enforced = service.config().access_mode.is_enforced();
+    let is_enforced = service.config().access.mode.is_enforced();
     let has_credential = headers.contains_key(AUTHORIZATION) || connection.certificate().is_some();
     let mut ignored = None;
     // Opening the sign-in form is not a failure to authenticate.

@@ -232,10 +232,14 @@ pub const ROLLOUT_EVENTS_MAX: usize = 100;
 /// Secret prefixes of one namespace.
 pub const SECRET_PREFIXES_MAX: usize = 256;
 
-/// A request of a ZooKeeper client.
-pub const ZOOKEEPER_FRAME_BYTES_MAX: usize = 16 << 20;
 /// Its default, which is that of ZooKeeper. The Java client cannot read a larger znode unless it is configured to.
 pub const ZOOKEEPER_FRAME_BYTES_DEFAULT: usize = 1_048_575;
+/// A request of a ZooKeeper client.
+pub const ZOOKEEPER_FRAME_BYTES_MAX: usize = 16 << 20;
+/// The settings for the largest write of an etcd client. Its log entry must fit a frame of the peer protocol.
+pub const ETCD_WRITE_BYTES: std::ops::RangeInclusive<usize> = 1_024..=3 << 20;
+/// The default of that setting, which is etcd's.
+pub const ETCD_WRITE_BYTES_DEFAULT: usize = 1_536 << 10;
 /// The log entry of such a request.
 pub const TREE_ENTRY_BYTES_MAX: usize = 17 << 20;
 /// The operations of one multi, and the znodes of one step of an import.

@@ -29,7 +29,7 @@ impl<'a> Client<'a> {
     /// Returns a client that the policy denies everything, if it is enforced.
     pub(crate) fn unknown(api: &'a ZookeeperApi, connection: &'a ClientConnection) -> Self {
         let mut authenticated = Authenticated::anonymous();
-        authenticated.requester.is_enforced = api.service.config().access_mode.is_enforced();
+        authenticated.requester.is_enforced = api.service.config().access.mode.is_enforced();
         Self { api, service: &api.service, connection, authenticated: Mutex::new(authenticated) }
     }
 
@@ -46,7 +46,7 @@ impl<'a> Client<'a> {
             is_tls: self.is_confidential(),
             address: Some(self.connection.address()),
         };
-        self.service.authenticate(credentials, None).await
+        self.service.auth().authenticate(credentials, None).await
     }
 
     /// Accepts a verified credential, and counts the connection against its account.

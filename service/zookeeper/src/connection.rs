@@ -70,7 +70,7 @@ impl ZookeeperApi {
         is_overflow: bool,
     ) -> Result<()> {
         holdfast_runtime::socket::prepare(&socket, Duration::ZERO)?;
-        let is_enforced = self.service.config().access_mode.is_enforced();
+        let is_enforced = self.service.config().access.mode.is_enforced();
         let (mut stream, connection) =
             pending.establish(socket, HANDSHAKE_TIMEOUT).await.ok_or("no handshake")?;
         let client = Client::unknown(self, &connection);
@@ -159,7 +159,7 @@ impl Client<'_> {
             TreeAction::Connect { timeout_ms, password_hash: password.hash() }
         } else {
             // In mode `permissive`, so that the report does not list a client whose token is about to follow.
-            if self.service.config().access_mode.is_secure() && self.connection.certificate().is_none() {
+            if self.service.config().access.mode.is_secure() && self.connection.certificate().is_none() {
                 recorded = self.recorded(request).await?;
             }
             resumption(request)
@@ -179,7 +179,7 @@ impl Client<'_> {
     ) -> Result<Option<(Authenticated, u64)>, ServiceError> {
         let namespace = &self.api.config.namespace;
         let mut recorded =
-            self.service.session_client(namespace, request.session.id, &password_of(request)).await?;
+            self.service.auth().session_client(namespace, request.session.id, &password_of(request)).await?;
         if let Some((owner, _)) = &mut recorded {
             owner.address = Some(self.connection.address());
         }

@@ -61,12 +61,12 @@ impl ZookeeperApi {
     pub async fn serve(self: Arc<Self>, listener: TcpListener, stop: CancellationToken) {
         // `holdfast dev` has several nodes in one process.
         static HAS_WARNED: AtomicBool = AtomicBool::new(false);
-        if !self.service.config().access_mode.is_enforced() && !HAS_WARNED.swap(true, Ordering::Relaxed) {
+        if !self.service.config().access.mode.is_enforced() && !HAS_WARNED.swap(true, Ordering::Relaxed) {
             tracing::warn!(
                 "ZooKeeper ACLs do not bind REST, the CLI or the console; without --access enforced, their users can read and change every znode"
             );
         }
-        if self.service.config().access_mode.is_secure() && self.config.allows_plaintext {
+        if self.service.config().access.mode.is_secure() && self.config.allows_plaintext {
             tracing::warn!(
                 "--zookeeper-allow-plaintext lets tokens and znodes cross the network unencrypted"
             );

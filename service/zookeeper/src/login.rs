@@ -186,7 +186,7 @@ impl Login<'_> {
     async fn try_password(&mut self, request: &Request) -> Result<Result<Authenticated, Code>> {
         let Some(digest) = Digest::of(request) else { return Ok(Err(Code::AUTH_FAILED)) };
         let verified = self.client.verify(Some(digest.token())).await;
-        let is_token = verified.is_ok() || self.client.service.may_be_token(digest.token());
+        let is_token = verified.is_ok() || self.client.service.auth().may_be_token(digest.token());
         let code = digest.add_to(&mut self.identities, is_token);
         let owns = |new: &Requester| {
             new.actor == Actor::AdminToken

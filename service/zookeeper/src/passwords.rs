@@ -69,7 +69,7 @@ fn replaces(new: &Requester, old: &Requester) -> bool {
 impl Worker<'_> {
     pub(crate) async fn add_password(&mut self, request: &Request) -> Result<Code> {
         let Some(digest) = Digest::of(request) else { return Ok(Code::AUTH_FAILED) };
-        let is_token = self.client.service.may_be_token(digest.token());
+        let is_token = self.client.service.auth().may_be_token(digest.token());
         if is_token {
             self.use_token(digest.token()).await.inspect_err(|error| self.client.warn_of(error))?;
         }
@@ -91,7 +91,7 @@ impl Worker<'_> {
         let is_owner = old.actor == Actor::Anonymous || old.subject() == new.requester.subject();
         self.session.set_client(new.clone());
         self.client.accept(new)?;
-        if is_owner && self.client.service.config().access_mode.is_secure() {
+        if is_owner && self.client.service.config().access.mode.is_secure() {
             let session = &self.session;
             let identify = |caller| async move { session.identify(&caller).await };
             self.client.run(Demand::new(Priority::Normal, 0).for_locks(true), identify).await?;

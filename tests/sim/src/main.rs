@@ -51,7 +51,7 @@ enum Command {
         /// The logs to print, such as `holdfast=debug,openraft=info`.
         #[arg(
             long,
-            default_value = "holdfast=info,holdfast_peer=error,holdfast_node::gossip=warn,holdfast_node::service::compaction=warn"
+            default_value = "holdfast=info,holdfast_peer=error,holdfast_gossiper=warn,holdfast_node::service::compaction=warn"
         )]
         log: Targets,
     },

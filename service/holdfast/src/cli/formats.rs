@@ -4,9 +4,9 @@ use std::sync::LazyLock;
 
 use holdfast_cli::config::EXPORT_VERSION;
 use holdfast_core::domain::{PROPOSAL_FORMAT, ROW_FORMAT};
-use holdfast_node::backup::FORMAT;
 use holdfast_peer::PROTOCOL_VERSION;
 use holdfast_raft::supported_level;
+use holdfast_restore::FORMAT;
 use holdfast_storage::data_dir::IDENTITY_RECORD;
 use holdfast_storage::snapshot_store::MANIFEST_RECORD;
 

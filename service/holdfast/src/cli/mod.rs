@@ -49,7 +49,7 @@ use holdfast_cli::session::SessionArgs;
 use holdfast_cli::target::GlobalArgs;
 use holdfast_cli::zookeeper::{self, ZookeeperArgs};
 use holdfast_cli::{cluster, config, elect, failure, gossip_sim, lock, lock_run, namespace, output, session};
-use holdfast_node::config::ServeArgs;
+use holdfast_config::ServeArgs;
 use holdfast_runtime::exit::Fatal;
 use holdfast_runtime::scheduling::node_runtime;
 
@@ -283,7 +283,7 @@ const BLOCKING_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
 /// Runs the command that the arguments name.
 #[must_use]
 pub fn run() -> ExitCode {
-    if let Some(exit) = lock_run::run_hidden().or_else(holdfast_node::service::run_schema_worker) {
+    if let Some(exit) = lock_run::run_hidden().or_else(holdfast_node::run_schema_worker) {
         return exit;
     }
     let command = command();

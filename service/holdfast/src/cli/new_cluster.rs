@@ -6,14 +6,15 @@ use std::time::Duration;
 use clap::Args;
 use holdfast_api::duration;
 use holdfast_cli::switchover::QuietMs;
+use holdfast_config::{check_key_file_outside, check_name};
 use holdfast_core::access::{Binding, Kind, Policy, Spec, SubjectPattern};
 use holdfast_core::domain::RestoreKind;
 use holdfast_core::limits::RAISED_REVISION_MAX;
 use holdfast_core::{NamespaceName, Revision};
-use holdfast_node::backup::{Restoration, RestoreEncryption, RestoreError, RestoreRequest};
-use holdfast_node::config::{check_key_file_outside, check_name};
-use holdfast_node::data_refused;
-use holdfast_node::replacement::{Check, Quiet, QuietPeriod};
+use holdfast_raft::exit::data_refused;
+use holdfast_restore::{
+    Check, Quiet, QuietPeriod, Restoration, RestoreEncryption, RestoreError, RestoreRequest,
+};
 use holdfast_runtime::exit::{ExitReason, Fatal};
 use holdfast_runtime::keys::{KeyRing, Secret};
 use holdfast_storage::data_dir::Occupant;
@@ -69,8 +70,7 @@ fn quiet_period(text: &str) -> Result<QuietPeriod, String> {
 impl NewClusterArgs {
     /// Checks the flags, and reads the keys.
     pub(super) fn request(&self, kind: RestoreKind) -> Result<RestoreRequest<'_>, Fatal> {
-        let usage =
-            |error: holdfast_node::config::ConfigError| Fatal::new(ExitReason::Usage, error.to_string());
+        let usage = |error: holdfast_config::ConfigError| Fatal::new(ExitReason::Usage, error.to_string());
         self.name.as_deref().map(check_name).transpose().map_err(usage)?;
         let mut keys = Keys::default();
         if let Some(path) = &self.encryption_key_file {

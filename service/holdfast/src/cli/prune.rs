@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use holdfast_cli::output;
-use holdfast_node::data_refused;
+use holdfast_raft::exit::data_refused;
 use holdfast_runtime::exit::Fatal;
 use holdfast_storage::data_dir::{delete_kept, kept_data};
 

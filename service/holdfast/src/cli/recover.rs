@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use holdfast_cli::output;
 use holdfast_core::domain::RestoreKind;
-use holdfast_node::backup::{RestoreError, RestoreRequest, Survivor, earlier_rebuild};
-use holdfast_node::data_refused;
+use holdfast_raft::exit::data_refused;
+use holdfast_restore::{RestoreError, RestoreRequest, Survivor, earlier_rebuild};
 use holdfast_runtime::exit::{ExitReason, Fatal};
 use holdfast_storage::data_dir::{self, NodeIdentity, Occupant};
 

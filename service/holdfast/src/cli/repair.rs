@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use holdfast_cli::output;
-use holdfast_node::{damage_advice, open_failed};
+use holdfast_raft::exit::{damage_advice, open_failed};
 use holdfast_runtime::exit::{ExitReason, Fatal};
 use holdfast_storage::data_dir::{Repair, RepairError, StandbyMarker};
 use holdfast_storage::wal_check::{InvalidTail, WalError};

@@ -10,7 +10,7 @@ use holdfast_cli::output;
 use holdfast_cli::progress::ByteProgress;
 use holdfast_core::NamespaceName;
 use holdfast_core::domain::RestoreKind;
-use holdfast_node::backup::{EtcdSummary, Restoration, RestoreError, RestoreRequest, RestoreStage, restore};
+use holdfast_restore::{EtcdSummary, Restoration, RestoreError, RestoreRequest, RestoreStage, restore};
 use holdfast_runtime::exit::{ExitReason, Fatal};
 
 use crate::cli::backup::source::{self, Source, SourceArgs};

@@ -10,7 +10,7 @@ use std::time::Duration;
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use holdfast_api::text;
-use holdfast_node::config::{AccessMode, TlsArgs};
+use holdfast_config::{AccessMode, TlsArgs};
 use holdfast_runtime::exit::{ExitReason, Fatal};
 use holdfast_runtime::pki::{self, CertificateSpec, PemPair};
 use jiff::Timestamp;

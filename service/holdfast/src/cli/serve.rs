@@ -5,8 +5,8 @@ use std::process::Command;
 
 use futures_util::FutureExt as _;
 use holdfast_cli::signal::StopSignal;
+use holdfast_config::{AccessMode, NodeConfig, ServeArgs};
 use holdfast_node::NodeEnd;
-use holdfast_node::config::{AccessMode, NodeConfig, ServeArgs};
 use holdfast_runtime::exit::{ExitReason, Fatal};
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -68,7 +68,7 @@ pub(super) async fn run(args: ServeArgs) -> Result<(), Fatal> {
         () = stop.received() => return Ok(()),
     };
     let service = node.service();
-    match service.config().access_mode {
+    match service.config().access.mode {
         AccessMode::Open => tracing::warn!(
             "no access control is configured for data: any client that can reach the API can read and write all keys \
              and acquire any lock"

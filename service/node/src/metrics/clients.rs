@@ -1,10 +1,10 @@
 //! The metrics of admission and of watches.
 
+use holdfast_watch::{EndKind, FrameKind};
 use prometheus_client::registry::Registry;
 
 use super::sample::{gauge, gauges, register};
 use crate::service::{Limit, Service};
-use crate::watch::{EndKind, FrameKind};
 
 pub(super) fn observe(registry: &mut Registry, service: &Service, connections: usize) {
     let admission = &service.admission;
@@ -28,7 +28,10 @@ pub(super) fn observe(registry: &mut Registry, service: &Service, connections: u
         "quota_wait_seconds" => admission.quota_wait_seconds.clone(),
         /// Unix time at which the first of the static tokens expires that clients have presented to this node since process start,
         /// or 0 if there is none. `holdfast cluster health` names it from 14 days before
-        "token_expiry_timestamp_seconds" => gauge(service.first_token_expiry().unwrap_or(0)),
+        "token_expiry_timestamp_seconds" => gauge(service.auth.first_token_expiry().unwrap_or(0)),
+        /// 1 while the cluster has recorded that the Kubernetes API server is down, so that the outage grace applies to
+        /// ServiceAccount tokens; otherwise 0
+        "kubernetes_api_outage" => gauge(service.auth.kubernetes_keys().is_some_and(|keys| keys.outage_since.is_some())),
         /// Number of requests on this node that are waiting for a lock
         "lock_waiting_requests" => gauge(service.waits.count()),
         /// Number of open watch streams

@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use holdfast_api::gossip::NodeStatus;
 use holdfast_core::gossip::Kind;
+use holdfast_gossiper::{DropReason, GossipCounters};
 use holdfast_peer::{Channel, PeerMetrics, RejectionReason};
 use holdfast_raft::{RaftCounters, Role, supported_level};
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Registry;
 
 use super::sample::{counters, gauge, gauges, register};
-use crate::gossip::{DropReason, GossipCounters};
 use crate::service::Service;
 
 pub(super) fn raft(registry: &mut Registry, Service { raft, node_id, .. }: &Service, counted: &RaftCounters) {

@@ -15,6 +15,9 @@ mod tls;
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_auth::audit::Audit;
+use holdfast_auth::{AuthCounters, Denial};
+use holdfast_gossiper::GossipCounters;
 use holdfast_peer::PeerMetrics;
 use holdfast_raft::RaftCounters;
 use holdfast_runtime::tls::Tls;
@@ -31,11 +34,7 @@ use prometheus_client::registry::{Registry, Unit};
 
 use self::activity::Labeled;
 use self::sample::register;
-use crate::audit::Audit;
-use crate::auth::{Authenticator, Denial};
-use crate::gossip::GossipCounters;
 use crate::service::Service;
-
 pub use activity::Activity;
 pub(crate) use activity::ActivityMetrics;
 
@@ -95,7 +94,7 @@ impl Metrics {
         peers: Arc<PeerMetrics>,
         gossip: Arc<GossipCounters>,
         tls: Option<&Tls>,
-        auth: &Authenticator,
+        auth: &AuthCounters,
         audit: &Audit,
     ) -> Self {
         let mut root = Registry::default();
@@ -124,13 +123,10 @@ impl Metrics {
             "admin_requests_denied" => denied.family.clone(),
             /// Number of requests without a valid credential since process start. `reason` is `missing`, `invalid`, `expired` or
             /// `revoked`. In permissive mode these requests are served as anonymous
-            "authentication_failures" => auth.counters().failures.clone(),
+            "authentication_failures" => auth.failures.clone(),
             /// Number of times since process start that this node, as the leader, failed to fetch the signing keys of the
             /// Kubernetes API server or of an OIDC issuer
-            "issuer_fetch_failures" => auth.counters().fetch_failures.clone(),
-            /// 1 while the cluster has recorded that the Kubernetes API server is down, so that the outage grace applies to
-            /// ServiceAccount tokens; otherwise 0
-            "kubernetes_api_outage" => auth.counters().outage.clone(),
+            "issuer_fetch_failures" => auth.fetch_failures.clone(),
             /// Number of audit log lines dropped since process start because the audit file or standard output was blocked, too
             /// slow or failing
             "audit_lines_dropped" => audit.counters().dropped.clone(),

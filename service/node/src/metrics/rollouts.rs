@@ -6,13 +6,13 @@ use super::sample::{counters, gauge, register};
 use crate::service::Service;
 
 pub(super) fn observe(registry: &mut Registry, service: &Service) {
-    let ended = &service.consumers.counters;
+    let ended = service.rollouts.counters();
     let causes = [("failure", &ended.failures), ("death", &ended.deaths), ("deadline", &ended.deadlines)];
     register! { registry,
         /// Number of config consumers that report to this node; 0 unless it is the leader
-        "config_consumers" => gauge(service.consumer_count()),
+        "config_consumers" => gauge(service.rollouts.consumer_count()),
         /// Number of rollouts in progress; 0 unless this node is the leader
-        "rollouts" => gauge(service.rollout_count()),
+        "rollouts" => gauge(service.rollouts.rollout_count()),
         /// Number of rollouts whose last step has passed under this node as the leader since process start
         "rollouts_completed" => ended.completed.clone(),
         /// Number of releases that this node has withdrawn as the leader since process start. `cause` is `failure` (a consumer

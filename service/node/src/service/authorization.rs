@@ -14,13 +14,13 @@ use std::fmt::Display;
 use std::sync::Arc;
 
 use holdfast_api::releases::Release;
+use holdfast_auth::Identity;
+use holdfast_auth::audit::{Event, Outcome, PolicyChange};
+use holdfast_config::AuditLevel;
 use holdfast_core::Revision;
 use holdfast_core::access::{Actor, Denial, Need, Policy, Requester, authorize};
-use holdfast_core::domain::{Command, Rejection, TreeAction, TreeCommand};
+use holdfast_core::domain::{Command, TreeAction, TreeCommand};
 
-use crate::audit::{Event, Outcome, PolicyChange};
-use crate::auth::Identity;
-use crate::config::AuditLevel;
 use crate::service::request::AccessRequest;
 use crate::service::{Account, Caller, Result, Revised, Service, ServiceError};
 
@@ -36,7 +36,7 @@ pub(super) struct AuditedRequest<'a> {
 
 impl Service {
     /// Returns this node's copy of the policy. It is never older than a state or an event that was read before.
-    pub(crate) fn policy(&self) -> Arc<Policy> {
+    pub fn policy(&self) -> Arc<Policy> {
         self.raft.policy()
     }
 
@@ -158,7 +158,7 @@ impl Service {
     /// In mode `permissive`, records a request that the policy or a quota would deny.
     fn report_if_denied(&self, caller: &Caller, request: &AccessRequest<'_>) {
         let requester = caller.requester();
-        if requester.is_enforced || !self.config.access_mode.is_secure() {
+        if requester.is_enforced || !self.config.access.mode.is_secure() {
             return;
         }
         // A ZooKeeper client presents its token after the handshake. If it has none, its next request is reported.
@@ -201,7 +201,7 @@ impl Service {
             None => Outcome::Failed,
         };
         self.audit.record(request.action().1, &event(caller, request), outcome);
-        if let Some(reason) = reason.filter(|_| self.config.access_mode.is_secure()) {
+        if let Some(reason) = reason.filter(|_| self.config.access.mode.is_secure()) {
             self.denials.record(&caller.authenticated, reason);
         }
     }
@@ -263,25 +263,5 @@ impl Drop for AuditedRequest<'_> {
         if !self.is_finished {
             self.record(Outcome::Unknown);
         }
-    }
-}
-
-impl ServiceError {
-    /// Returns the reason, if the request was denied for its credential, by the policy or by a quota.
-    pub(super) fn denial_reason(&self) -> Option<String> {
-        if let Self::Rejected(rejection) = self {
-            if let Rejection::Denied(denial) = &**rejection {
-                return Some(denial.to_string());
-            }
-            return if let Rejection::QuotaExceeded(quota) = &**rejection {
-                Some(quota.to_string())
-            } else {
-                None
-            };
-        }
-        if let Self::Unauthenticated(reason) = self {
-            return Some(reason.clone());
-        }
-        matches!(self, Self::Denied(_)).then(|| "the request has no valid admin token".to_owned())
     }
 }

@@ -14,12 +14,12 @@ use futures_util::stream::{self, BoxStream};
 use holdfast_core::access::{Need, authorize};
 use holdfast_core::{NamespaceName, NodeId, Revision};
 use holdfast_raft::{Export, ReadError};
+use holdfast_restore::{Manifest, NodeAddresses, Packer, StandbyOrigin};
 use holdfast_runtime::serving::Work;
 use tokio::sync::mpsc::error::SendTimeoutError;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 
-use crate::backup::{Manifest, NodeAddresses, Packer, StandbyOrigin};
 use crate::service::request::AccessRequest;
 use crate::service::{Caller, Result, Service, ServiceError};
 
@@ -144,7 +144,7 @@ impl BackupReader<'_> {
                 }
                 Ok(())
             };
-            export.read(|view| crate::backup::etcd::export(view, &namespace, manifest, out))
+            export.read(|view| holdfast_restore::etcd::export(view, &namespace, manifest, out))
         })
         .await
     }
@@ -168,7 +168,7 @@ impl BackupReader<'_> {
             .map_err(|_| service.admission.reject(super::Limit::Backups))?;
         if !stale {
             match service.confirmed_revision(caller).await {
-                Err(ServiceError::Standby) => service.catch_up_with_primary().await?,
+                Err(ServiceError::Standby) => service.standby.catch_up_with_primary().await?,
                 Err(error) if error.is_retired() => {
                     Box::pin(service.apply_committed_for_copy(caller)).await?;
                     // A successor can have later writes.
@@ -189,7 +189,7 @@ impl BackupReader<'_> {
         let this = service.shared()?;
         let reader = caller.authenticated.clone();
         let check = move || {
-            this.recheck(&reader)?;
+            this.auth.recheck(&reader)?;
             if reader.requester.is_enforced {
                 authorize(&this.policy(), &reader.requester, &[Need::Backup])?;
             }
@@ -240,7 +240,7 @@ fn pack<P>(
     // This is read first, so that the state is at least as new.
     let standby = service.standby_view().map(|view| StandbyOrigin {
         complete_as_of: view.complete_as_of,
-        endpoints: crate::standby::primary_endpoints(service),
+        endpoints: service.standby.primary_endpoints(),
     });
     service.raft.export(|export| {
         let Some(mut manifest) = Manifest::of(export, service.node_id, stale) else { return Ok(()) };
@@ -253,7 +253,7 @@ fn pack<P>(
             peers,
             standbys: service.raft.standby_addresses().into_iter().chain(own_address).collect(),
         });
-        manifest.access = Some(service.config.access_mode.as_str().to_owned());
+        manifest.access = Some(service.config.access.mode.as_str().to_owned());
         let revision = manifest.revision;
         if begin.send(manifest.clone()).is_err() {
             return Ok(());

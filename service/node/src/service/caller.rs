@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
+use holdfast_auth::Authenticated;
 use holdfast_core::access::Requester;
 use holdfast_core::{NodeId, Revision};
 use parking_lot::{Mutex, MutexGuard};
 
-use crate::auth::Authenticated;
 use crate::service::Permit;
 
 /// The identity and the admission of one request.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_api::cluster::{BootstrapView, LevelView, MemberLevelView, MembershipView, TransferView};
+use holdfast_auth::Identity;
 use holdfast_core::access::{Need, Requester};
 use holdfast_core::domain::Level;
 use holdfast_core::membership::StepRefusal;
@@ -15,7 +16,6 @@ use holdfast_storage::data_dir::OpenError;
 use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::auth::Identity;
 use crate::service::forward::{Lane, Operation};
 use crate::service::request::AccessRequest;
 use crate::service::route::Effect;
@@ -109,7 +109,7 @@ impl ClusterAdmin<'_> {
         let cluster_id = match (cluster_id, data.cluster_id()) {
             (Some(id), _) => checked_cluster_id(id)?,
             (None, Some(known)) => return Err(already_bootstrapped(&known)),
-            (None, None) => crate::backup::new_cluster_id(),
+            (None, None) => holdfast_restore::new_cluster_id(),
         };
         let data = Arc::clone(data);
         let id = cluster_id.clone();
@@ -133,7 +133,7 @@ impl ClusterAdmin<'_> {
         if is_new && self.service.config.etcd.is_some() {
             // After the caller's first key, the cluster would no longer count as new.
             let adopting = Box::pin(async {
-                self.service.wait_for_leadership(|status| status.leading.is_some()).await;
+                self.service.raft.wait_for_leadership(|status| status.leading.is_some()).await;
                 self.service.adopt_etcd_defaults().await
             });
             // The cluster exists in any case, and `advertise_etcd` retries.

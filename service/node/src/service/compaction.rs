@@ -7,6 +7,7 @@ use futures_util::future::try_join_all;
 use holdfast_core::NamespaceName;
 use holdfast_core::domain::{Command, Compact, Compactor, Fault, HistoryCommand, Success, Trim, View};
 use holdfast_raft::{Pacer, StateReader};
+use holdfast_runtime::scheduling::next_tick;
 use holdfast_runtime::seeded_bugs::{SeededBug, active};
 
 use super::write::Propose;
@@ -20,9 +21,11 @@ const ROWS_PER_VERSION: u64 = 3;
 const URGENT_PERIOD: Duration = Duration::from_secs(1);
 
 impl Service {
-    /// Enforces the retention periodically while this node leads. Runs for the life of the node.
+    /// Enforces the retention periodically. A job of the leader.
     pub(crate) async fn compact_periodically(self: Arc<Self>) {
-        let mut ticks = tokio::time::interval(self.config.compaction_period);
+        // The first round is at a fixed time, so that changes of leader can neither cause one nor put it off.
+        let period = self.config.compaction_period;
+        let mut ticks = tokio::time::interval_at(next_tick(period), period);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let mut kept = None;
         let mut last_round = Duration::ZERO;
@@ -32,9 +35,6 @@ impl Service {
                 () = self.wait_for_urgent_round(last_round) => {}
             }
             let compactor = kept.take().unwrap_or_default();
-            if self.raft.status().leading.is_none() {
-                continue;
-            }
             assert!(!active(SeededBug::TaskPanics), "seeded panic in the compaction task");
             let stopped = |error: &ServiceError| {
                 tracing::debug!(?error, "compaction stopped early; the next run continues it")

@@ -14,7 +14,7 @@ use super::{Result, Service};
 const CHECK_PERIOD: Duration = Duration::from_secs(1);
 
 impl Service {
-    /// Drives the conversion while this node leads. Runs for the life of the node.
+    /// Drives the conversion. A job of the leader.
     pub(crate) async fn convert_history(self: Arc<Self>) {
         let mut warned_of = None;
         loop {
@@ -34,7 +34,7 @@ impl Service {
     }
 
     fn is_converting(&self) -> Result<bool> {
-        Ok(self.raft.status().leading.is_some() && self.raft.read(|view| view.is_conversion_due())?)
+        Ok(self.raft.read(|view| view.is_conversion_due())?)
     }
 
     async fn convert_while_possible(&self) -> Result<()> {
@@ -43,7 +43,7 @@ impl Service {
         let mut rows = 1;
         while self.is_converting()? && self.raft.check_room_for_copies().is_ok() {
             self.propose_own(&Propose::new(Command::History(HistoryCommand::Convert { rows }), None)).await?;
-            if !self.raft.read(|view| view.is_conversion_due())? {
+            if !self.is_converting()? {
                 tracing::info!("converted the config history to the current layout");
             }
             rows = CONVERT_ROWS_MAX.min(2 * rows);

@@ -2,14 +2,14 @@
 //!
 //! By default that is a revocation, after which the locks stay closed until the holder can know of its loss.
 
+use holdfast_auth::Identity;
 use holdfast_core::access::{Need, Requester, Verb};
 use holdfast_core::domain::{Command, LockCommand, LockRef, ReplayKey, Success};
 use holdfast_core::{ClaimId, FencingToken, Revision, SessionId};
 use serde::{Deserialize, Serialize};
 
-use crate::audit;
-use crate::auth::Identity;
 use crate::revoking::Revoked;
+use crate::service::force_log::ForceReleaseLog;
 use crate::service::forward::{Lane, Operation};
 use crate::service::request::AccessRequest;
 use crate::service::route::Effect;
@@ -172,16 +172,16 @@ impl Operation for ForceRelease {
     async fn execute(&self, leader: &Service, requester: &Requester) -> Result<Self::Output> {
         let Self { identity, lock, token, reason, replay } = self;
         let requester = leader.lock_breaker(identity, requester, lock)?;
-        let audit = audit::ForceRelease::prepare(&leader.raft, lock, *token, reason);
+        let log = ForceReleaseLog::prepare(&leader.raft, lock, *token, reason);
         let command = Command::ForceRelease { lock: lock.clone(), token: *token, reason: reason.clone() };
         let Revised { value, revision } = leader.propose(&requester, command, *replay, self.effect()).await?;
-        Ok(Revised { value: logged(&audit, value)?.0, revision })
+        Ok(Revised { value: logged(&log, value)?.0, revision })
     }
 }
 
 /// Logs a forced release, and returns its result. A retry can get the stored result of either command.
 #[expect(clippy::wildcard_enum_match_arm, reason = "every other result is a bug and reported as one")]
-fn logged(audit: &audit::ForceRelease<'_>, success: Success) -> Result<(ForceReleased, Option<u64>)> {
+fn logged(log: &ForceReleaseLog<'_>, success: Success) -> Result<(ForceReleased, Option<u64>)> {
     let (claim, session, revision, opens_in_ms) = match success {
         Success::ForceReleased { claim, session, revision } => (claim, session, revision, None),
         Success::Revoked { claim, session, revision, opens_in_ms } => {
@@ -189,7 +189,7 @@ fn logged(audit: &audit::ForceRelease<'_>, success: Success) -> Result<(ForceRel
         }
         other => return Err(ServiceError::unexpected(&other)),
     };
-    audit.log(&claim, &session);
+    log.write(&claim, &session);
     Ok((ForceReleased { claim: claim.claim, session, revision }, opens_in_ms))
 }
 
@@ -218,11 +218,11 @@ impl Operation for Revoke {
     async fn execute(&self, leader: &Service, requester: &Requester) -> Result<Self::Output> {
         let ForceRelease { identity, lock, token, reason, replay } = &self.0;
         let requester = leader.lock_breaker(identity, requester, lock)?;
-        let audit = audit::ForceRelease::prepare(&leader.raft, lock, *token, reason);
+        let log = ForceReleaseLog::prepare(&leader.raft, lock, *token, reason);
         let revocation = (self.command(), Revoked::Grant(lock.clone(), *token));
         let Revised { value, revision } =
             leader.propose_revocation(&requester, revocation, *replay, self.effect()).await?;
-        Ok(Revised { value: logged(&audit, value)?, revision })
+        Ok(Revised { value: logged(&log, value)?, revision })
     }
 }
 

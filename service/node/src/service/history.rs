@@ -52,7 +52,7 @@ impl Service {
         });
         self.catch_up(caller).await?;
         self.require(caller, AccessRequest::Write(&command)).await?;
-        let now = self.log_time();
+        let now = self.raft.current_time();
         self.scan_state(caller, move |state| {
             let namespace = namespace.as_ref();
             namespace.into_iter().try_for_each(|namespace| state.check_namespace(namespace))?;

@@ -1,12 +1,12 @@
 //! Holds: closing a lock for maintenance, and reading why a lock is closed.
 
 use holdfast_api::holds::{self as api, HoldView};
+use holdfast_auth::Identity;
 use holdfast_core::LogTime;
 use holdfast_core::access::{Actor, Need, Requester, Verb};
 use holdfast_core::domain::{Command, Hold, HoldKind, LockCommand, LockRef, Maintenance, ReplayKey, Success};
 use serde::{Deserialize, Serialize};
 
-use crate::auth::Identity;
 use crate::service::forward::{Lane, Operation};
 use crate::service::read::StateAt;
 use crate::service::request::AccessRequest;

@@ -18,12 +18,12 @@ mod conversion;
 mod encryption;
 mod etcd;
 mod force;
+mod force_log;
 mod forward;
 mod history;
 mod holds;
 mod key_owner;
 mod kv;
-mod leadership;
 mod local_apply;
 mod locks;
 mod namespaces;
@@ -53,17 +53,32 @@ mod zookeeper;
 
 use std::sync::{Arc, Weak};
 
+use holdfast_admission::Meter;
+pub use holdfast_admission::{
+    Account, Admission, Allowance, AllowanceKind, Charge, Demand, Limit, Permit, Priority, SMALL_BYTES_MAX,
+    Share,
+};
+use holdfast_auth::Authenticator;
+use holdfast_auth::audit::Audit;
+use holdfast_config::NodeConfig;
 use holdfast_core::{NodeId, Revision};
+use holdfast_error::Result;
+pub use holdfast_error::{ClusterRefusal, ServiceError, Violation};
+use holdfast_gossiper::GossipSnapshot;
 use holdfast_peer::PeerPool;
 pub use holdfast_raft::{ClusterLineage, EntryId};
 use holdfast_raft::{Handle, Status};
+use holdfast_rollout::Rollouts;
+pub use holdfast_rollout::default_pause_ms;
 use holdfast_runtime::drain::Drain;
 use holdfast_runtime::keys::{KeyRing, Secret};
 use holdfast_runtime::serving::Work;
 use holdfast_runtime::tls::Tls;
+use holdfast_schema::ValidatorPool;
 use holdfast_storage::data_dir::DataDir;
+use holdfast_succession::{Rivals, Standby};
+use holdfast_watch::{Feed, TreeFeed};
 use serde::{Deserialize, Serialize};
-use tokio::sync::Notify;
 use tokio::sync::watch::Receiver;
 
 pub use self::acquire::{Acquired, Acquisition, Positions, Tokens};
@@ -79,7 +94,7 @@ pub use self::caller::Caller;
 pub use self::cluster::{AsJson, ClusterAdmin, MemberChange};
 pub use self::config_releases::{
     ConfigState, Delivery, GetRelease, GetReleaseStatus, ListReleases, REPORT_WAIT_MS_MAX, RolloutSettings,
-    default_pause_ms, merge_layers,
+    merge_layers,
 };
 pub use self::etcd::{EtcdMember, EtcdStatus, GetLease, LeaseInfo, ListEtcdLocks, ListLeases, WatchSlot};
 pub use self::force::{ForceReleased, LockAdmin};
@@ -98,31 +113,16 @@ pub use self::read::{PageRequest, Query, ReadMode};
 pub(crate) use self::report::DenialLog;
 pub use self::report::{Report, ReportRow};
 pub use self::revocation::record_time_now_ms;
-use self::schema::ValidatorPool;
-pub use self::schema::{GetSchema, ListSchemas, SchemaBound, Violation, run_schema_worker};
+pub use self::schema::{GetSchema, ListSchemas, SchemaBound};
 pub use self::secrets::{ListSecretPrefixes, ValueVisitor};
 pub use self::sessions::{GetSession, ListSessions, SessionInfo};
-pub(crate) use self::succession::{successor_view, view_of_predecessor};
 pub use self::watch::{InitialState, OpenWatch, WatchFrom};
 pub use self::zookeeper::{GetZnode, TreeSession, TreeStatus};
-pub use crate::admission::{
-    Account, Admission, Allowance, AllowanceKind, Charge, Demand, Limit, Permit, Priority, SMALL_BYTES_MAX,
-    Share,
-};
-use crate::audit::Audit;
-use crate::auth::Authenticator;
-use crate::config::NodeConfig;
-use crate::error::Result;
-pub use crate::error::{ClusterRefusal, ServiceError};
-use crate::gossip::GossipSnapshot;
 use crate::leases::Leases;
 pub use crate::leases::Renewed;
-use crate::meter::Meter;
 use crate::metrics::Metrics;
 use crate::ready::Readiness;
-use crate::standby::Following;
 use crate::waits::Waits;
-use crate::watch::{Feed, TreeFeed};
 
 /// A result, and the revision of the store that it reflects.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -137,7 +137,7 @@ pub struct Revised<T> {
 pub struct Service {
     pub(crate) this: Weak<Self>,
     pub(crate) node_id: NodeId,
-    pub(crate) config: NodeConfig,
+    pub(crate) config: Arc<NodeConfig>,
     pub(crate) data: Arc<DataDir>,
     pub(crate) raft: Handle,
     pub(crate) peers: PeerPool,
@@ -145,8 +145,7 @@ pub struct Service {
     pub(crate) waits: Waits,
     pub(crate) feed: Feed,
     pub(crate) tree_feed: Arc<TreeFeed>,
-    pub(crate) consumers: config_releases::Consumers,
-    pub(crate) config_release_waiters: config_releases::ConfigReleaseWaiters,
+    pub(crate) rollouts: Rollouts,
     /// Whether this node has applied all that was committed before the start of this process.
     pub(crate) has_caught_up: std::sync::atomic::AtomicBool,
     pub(crate) was_etcd_ready: std::sync::atomic::AtomicBool,
@@ -157,23 +156,17 @@ pub struct Service {
     /// The flags whose secret files every user can read.
     pub(crate) readable_secrets: parking_lot::Mutex<Vec<&'static str>>,
     pub(crate) layerings: secrets::LayeringCache,
-    pub(crate) auth: Authenticator,
-    pub(crate) audit: Audit,
+    pub(crate) auth: Arc<Authenticator>,
+    pub(crate) audit: Arc<Audit>,
     pub(crate) denials: DenialLog,
     pub(crate) admission: Arc<Admission>,
     pub(crate) backups: BackupPermits,
     pub(crate) forwarder: Forwarder,
     pub(crate) validators: ValidatorPool,
-    pub(crate) leader_changed: Notify,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) gossip: Receiver<Arc<GossipSnapshot>>,
-    pub(crate) following: Following,
-    pub(crate) findings: crate::replacement::Findings,
-    /// Whether this is the first start of a restored node that must not run beside another successor.
-    pub(crate) heeds_successors: bool,
-    /// The longest lease of a cluster that has ended for good, in milliseconds, and the time of the first notice since.
-    pub(crate) last_lease: tokio::sync::OnceCell<(u64, tokio::time::Instant)>,
-    pub(crate) ports: crate::ports::MemberPorts,
+    pub(crate) standby: Arc<Standby>,
+    pub(crate) rivals: Rivals,
 }
 
 impl Service {
@@ -187,7 +180,7 @@ impl Service {
     }
 
     /// Returns the settings of this node.
-    pub const fn config(&self) -> &NodeConfig {
+    pub fn config(&self) -> &NodeConfig {
         &self.config
     }
 
@@ -204,6 +197,11 @@ impl Service {
     /// Returns the revision that this node has applied.
     pub fn revision(&self) -> Revision {
         self.raft.applied().revision
+    }
+
+    /// Returns the authentication of requests, which all front ends share.
+    pub fn auth(&self) -> &Authenticator {
+        &self.auth
     }
 
     /// Returns the limits on concurrent requests, which all front ends share.

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use holdfast_api::operating::OperatingView;
+use holdfast_auth::Identity;
 use holdfast_core::access::{Need, Requester};
 use holdfast_core::domain::{Command, OperatingCommand};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use crate::auth::Identity;
 use crate::service::forward::{Lane, Operation};
 use crate::service::route::Effect;
 use crate::service::{AsJson, Caller, ClusterAdmin, ClusterRefusal, Result, Revised, Service, ServiceError};
@@ -31,16 +31,9 @@ impl Service {
         let state = self.raft.applied().operating;
         let mut view = OperatingView::default();
         view.retired = state.is_retired;
-        view.quiet_remaining_ms = state.quiet_until.ms_since(self.log_time());
+        view.quiet_remaining_ms = self.raft.quiet_remaining_ms();
         view.max_ttl_ms = self.raft.lineage().succession.lease_ms_max;
         view
-    }
-
-    /// Refuses an administrator's step that would let this cluster grant locks beside a rival.
-    pub(super) fn check_no_rival_serves(&self) -> Result<()> {
-        let Some(rival) = self.rival() else { return Ok(()) };
-        let detail = format!("this cluster {rival}; nothing was changed");
-        Err(ServiceError::Cluster(ClusterRefusal::MembershipChanged(None), detail))
     }
 
     /// Checks that a request has reached the cluster that it names.
@@ -108,8 +101,10 @@ impl Operation for Operate {
     async fn execute(&self, leader: &Service, requester: &Requester) -> Result<Self::Output> {
         leader.check_privilege(&self.identity, requester, Need::Admin)?;
         leader.check_cluster_id(&self.cluster_id)?;
-        if matches!(self.command, OperatingCommand::Quiet { .. }) {
-            leader.check_no_rival_serves()?;
+        // The end of the quiet period would let this cluster grant locks beside its rival.
+        if let (OperatingCommand::Quiet { .. }, Some(rival)) = (self.command, leader.rivals.still_serving()) {
+            let detail = format!("this cluster {rival}; nothing was changed");
+            return Err(ServiceError::Cluster(ClusterRefusal::MembershipChanged(None), detail));
         }
         let applied = Box::pin(leader.raft.operate(Command::Operate(self.command))).await;
         let applied = applied.map_err(|error| ServiceError::of_proposal(error, false))?;

@@ -7,11 +7,11 @@ use holdfast_core::domain::{
     Command, Compare, EtcdCommand, EtcdOp, EtcdTarget, EtcdTxn, Fault, KeyTest, SortTarget, Tables, Txn,
     TxnOp, View,
 };
+use holdfast_watch::Subject;
 
 use super::request::AccessRequest;
 use super::secrets::SecretGuard;
 use super::{Result, Service};
-use crate::watch::Subject;
 
 impl Service {
     /// Decides a request on one state, whether or not the policy is enforced.

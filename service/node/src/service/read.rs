@@ -12,6 +12,8 @@
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use holdfast_admission::{Meter, Metered};
+use holdfast_auth::LeaderSync;
 use holdfast_core::access::{KeySource, Policy, Requester};
 use holdfast_core::domain::{Rejection, View};
 use holdfast_core::{LeaderId, LogTime, NamespaceName, NodeId, Revision, SessionId};
@@ -20,7 +22,6 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
 
-use crate::meter::{Meter, Metered};
 use crate::service::forward::{Lane, Operation, Tagged};
 use crate::service::request::AccessRequest;
 use crate::service::route::{Effect, Executor};
@@ -233,6 +234,18 @@ impl Operation for RefreshKeys {
     }
 }
 
+impl LeaderSync for Service {
+    fn sync_with_leader(&self, refresh: Option<KeySource>) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async move {
+            let position = match refresh {
+                Some(source) => self.on_leader_once(&RefreshKeys(source)).await,
+                None => self.on_leader_once(&ReadIndex).await,
+            };
+            self.reach(position.map_err(access_undecided)?.revision).await.map_err(access_undecided)
+        })
+    }
+}
+
 impl Service {
     /// Executes a query.
     ///
@@ -268,7 +281,7 @@ impl Service {
         let requester = caller.requester();
         if Q::HAS_VALUES
             && !requester.is_enforced
-            && self.config.access_mode.is_secure()
+            && self.config.access.mode.is_secure()
             && let Ok(Revised { value: Err(denial), .. }) =
                 self.read_state(None, |state| state.check_values(requester, query, result))
         {
@@ -422,7 +435,7 @@ impl Service {
         now: Option<LogTime>,
         read: impl FnOnce(&StateAt<'_>) -> Result<T>,
     ) -> Result<Revised<T>> {
-        let now = now.unwrap_or_else(|| self.log_time());
+        let now = now.unwrap_or_else(|| self.raft.current_time());
         self.raft.read(|view| {
             // The revision comes from the same view as the rows, so a watch that starts after it misses no change.
             let meta = view.meta()?;
@@ -436,17 +449,6 @@ impl Service {
             });
             Ok(result.map(|value| Revised { value, revision: meta.revision }))
         })?
-    }
-
-    /// Returns the replicated clock. The leader reads the one that it stamps entries with. Other nodes count from when they
-    /// applied the last entry.
-    pub(super) fn log_time(&self) -> LogTime {
-        if self.raft.status().leading.is_some() {
-            return self.raft.log_time();
-        }
-        let applied = self.raft.applied();
-        let elapsed_ms = applied.at.map_or(0, |at| at.elapsed().as_millis());
-        applied.time.after_ms(u64::try_from(elapsed_ms).unwrap_or(u64::MAX))
     }
 
     /// Returns a log index that includes every write that was acknowledged before this call.
@@ -472,18 +474,6 @@ impl Service {
     pub(super) async fn catch_up(&self, caller: &Caller) -> Result<()> {
         let revision = self.confirmed_revision(caller).await.map_err(access_undecided)?;
         self.reach(revision).await.map_err(access_undecided)
-    }
-
-    /// Like [`Self::catch_up`], for a request that is not authenticated yet: it asks the leader only once. The leader first
-    /// refreshes the keys of an issuer, if one is given.
-    pub(crate) fn sync_with_leader(&self, refresh: Option<KeySource>) -> BoxFuture<'_, Result<()>> {
-        Box::pin(async move {
-            let position = match refresh {
-                Some(source) => self.on_leader_once(&RefreshKeys(source)).await,
-                None => self.on_leader_once(&ReadIndex).await,
-            };
-            self.reach(position.map_err(access_undecided)?.revision).await.map_err(access_undecided)
-        })
     }
 
     /// Waits until this node has applied a revision. A node that receives no entries fails at once, so that the client can try

@@ -7,11 +7,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use holdfast_auth::Authenticated;
 use holdfast_core::access::{Policy, Requester};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-use crate::auth::Authenticated;
 use crate::service::forward::{Lane, Operation};
 use crate::service::route::Effect;
 use crate::service::{AccessAdmin, Result, Revised, Service};

@@ -3,17 +3,15 @@
 
 use std::fmt;
 
+use holdfast_config::AuditLevel;
 use holdfast_core::access::{AccessChange, Denial, Need, Policy, Requester, Resource, Verb, authorize};
 use holdfast_core::domain::{
     ClaimRef, Command, EtcdCommand, EtcdOp, EtcdTxn, Fault, HistoryCommand, KeySpan, LockCommand, LockRef,
-    NewRelease, Tables, TxnOp, View,
+    NewRelease, ReleaseAction, ReleaseCommand, RolloutAction, Tables, TreeAction, TxnOp, View, ZnodeOp,
 };
-use holdfast_core::domain::{ReleaseAction, ReleaseCommand, RolloutAction, TreeAction, ZnodeOp};
 use holdfast_core::limits::{ANY_KEY_BYTES_MAX, KEY_BYTES_MAX};
 use holdfast_core::{ConfigKey, NamespaceName, SessionId};
-
-use crate::config::AuditLevel;
-use crate::watch::{EtcdWatch, Subject};
+use holdfast_watch::{EtcdWatch, Subject};
 
 /// The keys of a transaction or a batch that the audit log names.
 const TXN_KEYS_LOGGED_MAX: usize = 16;

@@ -18,14 +18,13 @@ use futures_util::future::BoxFuture;
 use holdfast_core::access::Requester;
 use holdfast_core::domain::Rejection;
 use holdfast_core::{LeaderId, NodeId};
-use holdfast_raft::{ProposeError, ReadError, Status};
+use holdfast_error::REMOVED;
+use holdfast_raft::{Handle, ProposeError, ReadError, Status};
 use holdfast_runtime::seeded_bugs::{self, SeededBug};
 use holdfast_runtime::serving::{Serving, Work};
 use tokio::time::Instant;
 
-use crate::error::REMOVED;
 use crate::service::forward::{NO_RESPONSE, Operation, Ping};
-use crate::service::leadership::leadership;
 use crate::service::{Caller, Result, Service, ServiceError};
 
 /// How long a request waits for a leader: longer than an election, and shorter than a client's timeout.
@@ -113,7 +112,8 @@ impl Service {
     pub(super) async fn on_leader_once<O: Operation>(&self, operation: &O) -> Result<O::Output> {
         let status = self.raft.status();
         let requester = Requester::ANONYMOUS;
-        if status.leading.is_some() {
+        // The job of a deposed leader fails here. Its successor runs the same job, and plans from its own state.
+        if status.leading.is_some() || Handle::bound_term().is_some() {
             return Box::pin(operation.execute(self, &requester)).await;
         }
         let (leader, _) = self.find_leader(&status, &mut false).await?;
@@ -121,7 +121,7 @@ impl Service {
         let detail = tokio::select! {
             biased;
             (result, _) = self.forward(leader, term, operation, &requester, None) => return result,
-            () = self.leader_replaced(term) => "the leader changed during the request",
+            () = self.raft.leader_replaced(term) => "the leader changed during the request",
             () = tokio::time::sleep(ATTEMPT_TIMEOUT) => NO_RESPONSE,
         };
         Err(match operation.effect() {
@@ -205,7 +205,7 @@ impl Service {
             // The deadline is checked again after the pause: regaining the work permit takes time, and a late replay is unsafe.
             let may_retry = || Instant::now() < base + timeout;
             // The pause is limited, because the cause of the error may also have been a broken connection.
-            let new_leader = self.wait_for_leadership(|next| leadership(next) != leadership(&now));
+            let new_leader = self.raft.wait_for_leadership(|next| next.leadership() != now.leadership());
             let paused = caller
                 .permit
                 .while_waiting(async move { tokio::time::timeout(pause, new_leader).await.is_ok() });
@@ -294,7 +294,7 @@ impl Service {
 
         let attempt = pin!(attempt(Executor::Remote { node, term, replicates }));
         let deposed = async {
-            self.leader_replaced(term).await;
+            self.raft.leader_replaced(term).await;
             if effect == Effect::Once {
                 tokio::time::sleep(DEPOSED_LEADER_TIMEOUT).await;
             }
@@ -348,7 +348,7 @@ impl Service {
         tokio::select! {
             biased;
             (result, _) = self.forward(node, term, &Ping, &Requester::ANONYMOUS, None) => result.is_ok(),
-            () = self.leader_replaced(term) => false,
+            () = self.raft.leader_replaced(term) => false,
             () = tokio::time::sleep(PING_TIMEOUT) => false,
         }
     }

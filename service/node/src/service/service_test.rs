@@ -4,6 +4,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use clap::{Args as _, FromArgMatches as _};
+use holdfast_auth::Authenticated;
+use holdfast_config::{NodeConfig, ServeArgs};
 use holdfast_core::domain::{
     Acquire, ClaimOwner, ClaimRef, Guard, IfHeld, LockMode, LockRef, Precondition, PutConfig, Rejection,
     ReplayKey,
@@ -14,8 +16,6 @@ use tokio_util::sync::CancellationToken;
 use super::{
     Acquired, Acquisition, Caller, GetConfig, Priority, ReadMode, Service, ServiceError, Tokens, WriteOptions,
 };
-use crate::auth::Authenticated;
-use crate::config::{NodeConfig, ServeArgs};
 use crate::{MemberListeners, Node};
 
 async fn caller(service: &Service) -> Caller {

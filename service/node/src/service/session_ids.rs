@@ -9,7 +9,6 @@ use holdfast_core::domain::Level;
 use holdfast_core::limits::ID_BYTES_MAX;
 use sha2::{Digest, Sha256};
 
-use crate::backup::hex;
 use crate::service::{Caller, Service};
 
 /// Every member must find such a session, or a keepalive through an older one would fail.
@@ -19,7 +18,7 @@ const MARKER: &str = "by:";
 /// Returns the id that stands for a subject's chosen one.
 fn substitute(subject: &Subject, chosen: &SessionId) -> SessionId {
     let digest = Sha256::digest(format!("{subject}\n{chosen}"));
-    let mut id = format!("{MARKER}{}:{chosen}", hex(&digest[..8]));
+    let mut id = format!("{MARKER}{}:{chosen}", hex::encode(&digest[..8]));
     id.truncate(ID_BYTES_MAX);
     SessionId::new(id).expect("it has only the characters of an id")
 }
@@ -47,7 +46,7 @@ impl Service {
             return id;
         }
         // Without a leader, the request itself reports that, or is content with this node's state.
-        Box::pin(self.try_catch_up()).await;
+        Box::pin(self.auth.try_catch_up()).await;
         match self.look_up_session(caller, &chosen) {
             Lookup::Found(id) => id,
             // The request is about another's session, which the policy decides.

@@ -121,7 +121,7 @@ impl Service {
     /// Renews a session. This adds no log entry.
     pub async fn keepalive(&self, caller: &Caller, id: SessionId) -> Result<Renewed> {
         // A stream of keepalives was authenticated when it began.
-        self.recheck(&caller.authenticated)?;
+        self.auth.recheck(&caller.authenticated)?;
         let id = &id;
         let audited = self.begin(caller, AccessRequest::Renew(id));
         let attempt = |executor| async move {
@@ -146,7 +146,7 @@ impl Service {
         caller: &Caller,
         ids: BTreeSet<SessionId>,
     ) -> Result<Vec<(SessionId, Renewed)>> {
-        self.recheck(&caller.authenticated)?;
+        self.auth.recheck(&caller.authenticated)?;
         let Some(_turn) = self.leases.admit_shared(ids.len()).await else { return Ok(Vec::new()) };
         let small = ids.into_iter().filter(|id| !self.owns_more(id, SHARED_OWNED_MAX));
         let keepalives: &Vec<_> = &small.map(|id| Keepalive { id, may_wait_for_disk: false }).collect();

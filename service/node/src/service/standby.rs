@@ -5,11 +5,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use holdfast_api::cluster::NodeId as ApiNodeId;
 use holdfast_api::operating::StandbyView;
+use holdfast_auth::grant_retire_right;
 use holdfast_core::NodeId;
 use holdfast_core::domain::{Command, SuccessionCommand};
 use holdfast_raft::{EntryId, Milestone};
 
-use crate::auth::grant_retire_right;
 use crate::service::backup::backup_request;
 use crate::service::status::api_id;
 use crate::service::succession::is_address;
@@ -20,14 +20,12 @@ use crate::service::{BackupReader, Result, Revised, Service, ServiceError};
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(1);
 /// The timeout for a new entry in a poll. A standby of an idle cluster lags by up to twice that.
 const ENTRY_TIMEOUT: Duration = Duration::from_millis(500);
-/// The timeout for the next poll, which a standby's backup needs.
-const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl Service {
     /// Returns the progress of this node if it is a standby. It belongs to the cluster's status, so the caller must have been
     /// authorized to read that.
     pub fn standby_view(&self) -> Option<StandbyView> {
-        self.raft.is_standby().then(|| self.following.view())
+        self.raft.is_standby().then(|| self.standby.view())
     }
 
     pub(crate) const fn api_node_id(&self) -> ApiNodeId {
@@ -37,24 +35,6 @@ impl Service {
     /// Checks that this node is no standby.
     pub(super) fn check_is_member(&self) -> Result<()> {
         if self.raft.is_standby() { Err(ServiceError::Standby) } else { Ok(()) }
-    }
-
-    /// Waits until this standby has every write that its primary acknowledged before this call.
-    pub(super) async fn catch_up_with_primary(&self) -> Result<()> {
-        let mut lineage = self.raft.watch_lineage();
-        let caught_up = async {
-            tokio::select! {
-                () = self.following.catch_up() => {}
-                _ = lineage.wait_for(|lineage| lineage.succession.successor.is_some()) => {}
-            }
-        };
-        tokio::time::timeout(CATCH_UP_TIMEOUT, caught_up).await.map_err(|_| {
-            let why = self.following.view().detail.unwrap_or_else(|| "it lags".to_owned());
-            ServiceError::NoLeader(format!(
-                "this standby cannot confirm that it has all writes of its primary: {why}"
-            ))
-        })?;
-        self.check_no_successor()
     }
 }
 
@@ -101,7 +81,7 @@ impl BackupReader<'_> {
         };
         let batch = tokio::task::spawn_blocking(read).await.map_err(|_| ServiceError::shutting_down())??;
         // The batch must have no entry from after a revocation of the caller.
-        service.recheck(&caller.authenticated)?;
+        service.auth.recheck(&caller.authenticated)?;
         service.check(caller, &backup_request(), true).await?;
         Ok(service.revised(batch.ok_or(ServiceError::NotBootstrapped)?))
     }

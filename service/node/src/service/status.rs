@@ -57,7 +57,8 @@ impl Service {
             .chain(self.setting_problems())
             .chain(self.member_warnings())
             .chain(
-                self.rival()
+                self.rivals
+                    .still_serving()
                     .map(|detail| MemberProblem::new(self.api_node_id(), "predecessor".to_owned(), detail)),
             )
             .collect()
@@ -128,7 +129,7 @@ impl Service {
     fn access_status(&self) -> Option<AccessStatus> {
         let tls = self.tls.as_ref()?;
         let certificate = tls.certificate();
-        let kubernetes = self.kubernetes_keys().map(|keys| IssuerStatus {
+        let kubernetes = self.auth.kubernetes_keys().map(|keys| IssuerStatus {
             keys: u32::try_from(keys.keys).unwrap_or(u32::MAX),
             unreachable_since: keys
                 .outage_since

@@ -6,21 +6,20 @@ use std::time::Duration;
 
 use holdfast_api::operating::OperatingView;
 use holdfast_api::succession::{
-    HandoverRequest, PredecessorView, ReplacedNotice, ReplacedView, SuccessionView, SuccessorView,
+    HandoverRequest, ReplacedNotice, ReplacedView, SuccessionView, SuccessorView,
 };
+use holdfast_auth::{Authenticated, Identity};
 use holdfast_core::access::{Need, Requester};
 use holdfast_core::domain::{
-    Command, HandOver, LockCommand, Predecessor, Rejection, Replacement, SuccessionCommand,
-    SuccessionRejection, Successor,
+    Command, HandOver, Rejection, SuccessionCommand, SuccessionRejection, Successor,
 };
 use holdfast_core::{NodeId, Revision};
 use holdfast_raft::ClusterLineage;
+use holdfast_runtime::scheduling::next_tick;
 use holdfast_runtime::serving::Serving;
-use holdfast_runtime::tls::Tls;
+use holdfast_succession::{check_no_unrecorded_successor, recorded_lease_ms};
 use serde::{Deserialize, Serialize};
-use tokio::time::Instant;
 
-use crate::auth::{Authenticated, Identity};
 use crate::service::cluster::checked_cluster_id;
 use crate::service::forward::{Lane, Operation};
 use crate::service::request::AccessRequest;
@@ -32,25 +31,8 @@ use crate::service::{
 
 /// The longest API address: a DNS name and a port.
 const ADDRESS_BYTES_MAX: usize = 260;
-/// The time after a cluster's end in which its leases are news to a successor. That may need it to elect a leader.
-const NEWS_TIME: Duration = Duration::from_secs(30);
-
-pub(crate) fn view_of_predecessor(predecessor: &Predecessor) -> PredecessorView {
-    let mut view = PredecessorView::default();
-    view.cluster_id.clone_from(&predecessor.cluster_id);
-    view.kept_sessions = predecessor.replacement == Replacement::Planned;
-    view.retired = view.kept_sessions;
-    view.restored = predecessor.replacement == Replacement::Restored;
-    view
-}
-
-pub(crate) fn successor_view(successor: &Successor) -> SuccessorView {
-    let mut view = SuccessorView::new(successor.cluster_id.clone(), api_id(successor.node));
-    view.api.clone_from(&successor.api);
-    view.waiting = successor.is_waiting;
-    view.forced = successor.is_forced;
-    view
-}
+/// The interval at which a node looks whether a member of a replaced cluster calls it.
+const OLD_MEMBER_PERIOD: Duration = Duration::from_secs(1);
 
 pub(super) fn is_address(api: &str) -> bool {
     api.len() <= ADDRESS_BYTES_MAX && api.chars().all(|c| c.is_ascii_alphanumeric() || "-_.:[]".contains(c))
@@ -80,33 +62,21 @@ impl Service {
 
     /// Returns the same for the API. The caller must have been authorized to read the status, or to take a backup.
     pub fn succession_view(&self) -> SuccessionView {
-        let succession = Arc::clone(&self.lineage().succession);
-        let mut view = SuccessionView::default();
-        view.cluster_id = self.cluster_id().unwrap_or_default();
-        view.predecessors = succession.predecessors.iter().map(view_of_predecessor).collect();
+        let mut view = self.standby.succession_view();
         for old in &mut view.predecessors {
-            old.retired |= self.findings.has_retired(&old.cluster_id);
+            old.retired |= self.rivals.has_retired(&old.cluster_id);
         }
-        view.successor = succession.successor.as_ref().map(successor_view);
-        view.standby = self.raft.is_standby();
-        view.switching = self.following.switching.try_lock().is_err();
-        view.access = self.config.access_mode.as_str().to_owned();
-        view.client_cas = self.tls.as_ref().map(Tls::client_ca_fingerprints).unwrap_or_default();
-        view.etcd_namespace = self.config.etcd.as_ref().map(|etcd| etcd.namespace.to_string());
-        view.zookeeper_namespace =
-            self.config.zookeeper.as_ref().map(|zookeeper| zookeeper.namespace.to_string());
         view
+    }
+
+    /// Returns whether this node's cluster has a successor that no longer needs it, so that the node should get no requests.
+    pub fn is_replaced(&self) -> bool {
+        self.raft.is_replaced()
     }
 
     /// Returns whether a standby has followed the cluster lately.
     pub fn has_standbys(&self) -> bool {
         self.raft.has_standbys()
-    }
-
-    /// Returns whether this node's cluster has a successor that no longer needs it, so that the node should get no requests.
-    pub fn is_replaced(&self) -> bool {
-        !self.raft.is_standby()
-            && self.lineage().succession.successor.as_ref().is_some_and(|it| !it.is_waiting)
     }
 
     /// Retires this cluster for good if a successor's notice names it. The notice's secret is the only credential.
@@ -122,9 +92,9 @@ impl Service {
         });
         let is_outranked = standing == Some(Ordering::Less);
         let is_higher = standing == Some(Ordering::Greater);
-        if is_higher && self.is_newcomer_beside(notice) {
+        if is_higher && self.rivals.is_newcomer_beside(notice) {
             let api = notice.successor.api.as_deref().filter(|api| is_address(api));
-            Box::pin(self.give_way(api.unwrap_or_default(), "was running before it")).await;
+            Box::pin(self.rivals.give_way(api.unwrap_or_default(), "was running before it")).await;
         } else {
             view.outranks = is_higher && matches!(self.node_state(), None | Some("no-leader"));
         }
@@ -132,9 +102,9 @@ impl Service {
         let has_other_successor =
             succession.successor.as_ref().is_some_and(|it| it.cluster_id != notice.successor.cluster_id);
         if self.cluster_id().as_ref() == Some(&notice.cluster_id) {
-            view.longest_lease_ms = self.recorded_lease_ms().filter(|_| !has_other_successor);
+            view.longest_lease_ms = recorded_lease_ms(&self.raft).filter(|_| !has_other_successor);
             if self.raft.is_standby() {
-                self.following.note_successor(notice.successor.api.clone().filter(|api| is_address(api)));
+                self.standby.note_successor(notice.successor.api.clone().filter(|api| is_address(api)));
             }
         }
         let is_named = |own: &String| !self.raft.is_standby() && (*own == notice.cluster_id || is_outranked);
@@ -160,26 +130,8 @@ impl Service {
             }
         }
         view.retired = view.needs_handover.is_none();
-        if let Some((longest_ms, ended_at)) = self.last_lease().await {
-            let rest = |since: Duration| longest_ms.checked_sub(u64::try_from(since.as_millis()).ok()?);
-            match self.raft.since_service() {
-                Some(since) if ended_at.elapsed() < NEWS_TIME => view.leases_end_in_ms = rest(since),
-                // An administrator may have ended the wait for them since.
-                Some(since) => view.earlier_leases_end_in_ms = rest(since),
-                None if has_other_successor => {}
-                None => view.earlier_leases_end_in_ms = rest(self.following.uptime()),
-            }
-        }
+        self.rivals.describe_last_leases(&mut view, has_other_successor).await;
         self.revised(view)
-    }
-
-    /// If this node's cluster has ended for good, returns its longest lease in milliseconds, and the time of the first notice since.
-    async fn last_lease(&self) -> Option<(u64, Instant)> {
-        if !self.is_replaced() && !self.raft.is_removed() {
-            return None;
-        }
-        let longest = async || self.known_leases().await.map(|leases| (leases.longest_ms(), Instant::now()));
-        self.last_lease.get_or_try_init(longest).await.ok().copied()
     }
 
     /// Returns why this node grants no locks, for the header `Node-State`.
@@ -196,29 +148,13 @@ impl Service {
         }
     }
 
-    /// Refuses a claim while a rival serves. The quiet period stops only new sessions.
-    pub(super) fn check_no_rival(&self, command: &Command) -> Result<()> {
-        let is_claim = matches!(
-            command.inner(),
-            Command::Acquire(_)
-                | Command::AcquireSet(_)
-                | Command::Lock(LockCommand::Acquire { .. } | LockCommand::AcquireProvisionally { .. })
-        );
-        if is_claim && self.rival().is_some() {
-            return Err(
-                Rejection::Quiet { remaining_ms: self.operating_view().quiet_remaining_ms.max(1) }.into()
-            );
-        }
-        Ok(())
-    }
-
     /// Returns the administrator whose standby has this secret, as the sender of an anonymous request.
     fn holder_of(&self, secret: &str, anonymous: &Authenticated) -> Option<Authenticated> {
         let succession = Arc::clone(&self.lineage().succession);
         succession.standbys.iter().filter_map(|standby| standby.right.as_ref()).find_map(|right| {
             let identity = self.auth.identity_of_holder(right, secret)?;
             let requester =
-                Requester { is_enforced: self.config.access_mode.is_enforced(), ..right.holder.clone() };
+                Requester { is_enforced: self.config.access.mode.is_enforced(), ..right.holder.clone() };
             self.check_privilege(&identity, &requester, Need::Admin).ok()?;
             Some(anonymous.acting_as(requester, identity))
         })
@@ -302,13 +238,19 @@ impl ClusterAdmin<'_> {
 pub(super) struct NoteOldMember(NodeId);
 
 impl Service {
-    /// Passes the call of such a member on, because only the leader can refuse claims.
-    pub(crate) async fn tell_leader_of(&self, member: NodeId) {
-        // On the leader, the note would renew itself for ever.
-        if self.raft.status().leading.is_none()
-            && let Err(error) = Box::pin(self.on_leader_once(&NoteOldMember(member))).await
-        {
-            tracing::debug!(?error, "cannot report an old member to the leader");
+    /// Grants no lock while such a member calls. Runs for the life of a member.
+    pub(crate) async fn outwait_old_members(self: Arc<Self>) {
+        loop {
+            if let Some(member) = self.raft.calling_old_member() {
+                // Only the leader can refuse claims. There the note would renew itself for ever.
+                if self.raft.status().leading.is_none()
+                    && let Err(error) = Box::pin(self.on_leader_once(&NoteOldMember(member))).await
+                {
+                    tracing::debug!(?error, "cannot report an old member to the leader");
+                }
+                self.rivals.outwait().await;
+            }
+            tokio::time::sleep_until(next_tick(OLD_MEMBER_PERIOD)).await;
         }
     }
 }
@@ -337,18 +279,6 @@ pub(super) struct Succeed {
     cluster_id: String,
     command: SuccessionCommand,
     is_dry_run: bool,
-}
-
-impl Service {
-    /// Refuses to let a second cluster succeed this node's. The standby checks this too, because a leader of the previous release does not.
-    pub(super) fn check_no_unrecorded_successor(&self) -> Result<()> {
-        if !self.lineage().may_have_unrecorded_successor() {
-            return Ok(());
-        }
-        let detail = "the primary was retired before it had recorded any standby, so a successor may run; only if none does, \
-                      run `holdfast cluster resume` there, and repeat this; nothing was changed";
-        Err(ServiceError::Cluster(ClusterRefusal::MembershipChanged(None), detail.to_owned()))
-    }
 }
 
 impl Succeed {
@@ -390,7 +320,7 @@ impl Operation for Succeed {
         leader.check_cluster_id(&self.cluster_id)?;
         // A successor that does not wait runs already, and recording it can only help.
         if matches!(&self.command, SuccessionCommand::HandOver(it) if it.successor.is_waiting) {
-            leader.check_no_unrecorded_successor()?;
+            check_no_unrecorded_successor(&leader.raft)?;
         }
         if let (SuccessionCommand::HandOver(handover), true) = (&self.command, self.is_dry_run) {
             self.rehearse(leader, &handover.successor).await?;

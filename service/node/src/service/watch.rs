@@ -11,14 +11,14 @@ use holdfast_core::domain::{Rejection, SessionState};
 use holdfast_raft::Handle;
 use holdfast_runtime::seeded_bugs::{self, SeededBug};
 use holdfast_runtime::serving::Serving;
+use holdfast_watch::{
+    FrameCheck, InitialFrame, Listing, StreamPermit, StreamStart, Subject, WatchBounds, WatchFrame,
+    WatchStream, WatchTarget,
+};
 
 use crate::service::read::StateAt;
 use crate::service::request::AccessRequest;
 use crate::service::{Caller, LockInfo, Meter, Result, Service, ServiceError, SessionInfo, Share};
-use crate::watch::{
-    FrameCheck, InitialFrame, Listing, StreamPermit, StreamStart, Subject, WatchBounds, WatchFrame,
-    WatchStream, WatchTarget,
-};
 
 /// The position at which a watch begins.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -165,7 +165,7 @@ impl Service {
             }
             let policy = service.policy();
             let requester = &caller.requester;
-            service.recheck(&caller)?;
+            service.auth.recheck(&caller)?;
             // An empty namespace can become a ZooKeeper tree while it is watched.
             let may_have_znode = || frame.keys_with_values().any(|key| key.has_prefix("/"));
             if checked_at.replace(policy.revision()) != Some(policy.revision()) || may_have_znode() {
@@ -300,7 +300,7 @@ mod tests {
     use holdfast_core::domain::{EndReason, Rejection, SessionState};
 
     use super::{Revision, ServiceError, SubjectState, WatchBounds, WatchFrom, check_session, start};
-    use crate::watch::{InitialFrame, Prefixes, Subject};
+    use holdfast_watch::{InitialFrame, Prefixes, Subject};
 
     fn keys() -> Subject {
         let namespace = NamespaceName::default_namespace();

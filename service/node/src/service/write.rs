@@ -9,9 +9,9 @@ use holdfast_core::domain::{
     Rejection, ReplayKey, RollbackConfig, Success, TxnOp,
 };
 use holdfast_runtime::seeded_bugs::{self, SeededBug};
+use holdfast_succession::NewLease;
 use serde::{Deserialize, Serialize};
 
-use crate::replacement::NewLease;
 use crate::service::forward::{Lane, Operation};
 use crate::service::request::AccessRequest;
 use crate::service::route::Effect;
@@ -160,7 +160,7 @@ impl Service {
         }
 
         self.raft.note_request();
-        self.check_no_rival(&command)?;
+        self.rivals.check_command(&command)?;
         let lease = NewLease::of(&command);
         let applied = self.raft.propose(command, replay).await;
         let applied = applied.map_err(|error| ServiceError::of_proposal(error, effect != Effect::Once))?;

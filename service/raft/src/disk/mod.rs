@@ -145,7 +145,7 @@ impl Handle {
             self.reclaim_log(),
             self.reclaim_state(),
             self.survey_files(),
-            self.relieve_full_members()
+            self.while_leading(|_| self.relieve_full_members())
         );
     }
 }

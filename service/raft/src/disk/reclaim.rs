@@ -249,7 +249,7 @@ impl Handle {
         let mut rewritten_at = None;
         loop {
             sleep(PAUSE_MIN).await;
-            let Some(member) = self.stuck_member().filter(|_| self.status().leading.is_some()) else {
+            let Some(member) = self.stuck_member() else {
                 continue;
             };
             let history = self

@@ -73,7 +73,11 @@ impl Handle {
     /// Follows the key file and the cluster's key. Runs for the life of the node.
     pub async fn manage_encryption(self) {
         if self.inner.data.keys().has_file() {
-            tokio::join!(self.convert_files(), self.propose_keys(), self.log_missing_keys());
+            tokio::join!(
+                self.convert_files(),
+                self.while_leading(|_| self.propose_keys()),
+                self.log_missing_keys()
+            );
         } else {
             // It stops the node if the cluster gets a key.
             self.convert_files().await;
@@ -114,15 +118,13 @@ impl Handle {
         }
     }
 
-    /// While this node leads, makes the first key of the members' files the cluster's key.
+    /// Makes the first key of the members' files the cluster's key. A job of the leader.
     async fn propose_keys(&self) {
         let mut logged = String::new();
         loop {
             next_check().await;
             let first = self.offered_keys().first().copied();
-            let is_due =
-                |key: &KeyFingerprint| self.status().leading.is_some() && Some(*key) != self.encryption_key();
-            let Some(key) = first.filter(is_due) else {
+            let Some(key) = first.filter(|key| Some(*key) != self.encryption_key()) else {
                 logged.clear();
                 continue;
             };
@@ -167,12 +169,13 @@ impl Handle {
     ) -> Result<(), ProposeError> {
         let Some(key) = self.inner.data.keys().first() else { return founding.await };
         self.inner.encryption.is_founding.store(true, Ordering::Relaxed);
+        // The job can be dropped here, and a flag that stayed set would stop all writes.
+        scopeguard::defer! { self.inner.encryption.is_founding.store(false, Ordering::Relaxed); }
         let founded = founding.await;
         if founded.is_ok() {
             // After a failure, the regular attempts go on, and report the cause.
             let _ = Box::pin(self.change_key(key)).await;
         }
-        self.inner.encryption.is_founding.store(false, Ordering::Relaxed);
         founded
     }
 

@@ -30,10 +30,9 @@ impl Handle {
         self.found_with_key(founding).await
     }
 
-    /// Raises an older store to the floor when this node leads, even if no client writes. Ends once the store is there.
-    pub async fn rise_to_floor(self) {
-        let mut status = self.watch_status();
-        while status.wait_for(|status| status.leading.is_some()).await.is_ok() && self.is_below_floor() {
+    /// Raises an older store to the floor, even if no client writes. A job of the leader.
+    pub async fn rise_to_floor(&self) {
+        while self.is_below_floor() {
             if let Err(error) = Box::pin(self.propose(Command::Tick, None)).await {
                 tracing::debug!(%error, "failed to raise the cluster level; retrying");
                 tokio::time::sleep(RAISE_PAUSE).await;

@@ -10,7 +10,7 @@ use holdfast_core::access::Subject;
 use holdfast_node::service::Service;
 use http_body_util::{BodyExt as _, Collected};
 
-use crate::request::{digest, hex};
+use crate::request::digest;
 
 /// Adds the hint to a 403 that names a missing right.
 pub(crate) async fn add(service: &Service, subject: &Subject, response: Response) -> Response {
@@ -29,7 +29,8 @@ pub(crate) async fn add(service: &Service, subject: &Subject, response: Response
 /// Returns a `HoldfastAccess` for a ServiceAccount of a cluster that the operator runs, and a command otherwise.
 pub(super) fn text(service: &Service, subject: &Subject, right: &Right) -> String {
     // A `HoldfastAccess` has no rule with these verbs.
-    let keys = service.kubernetes_keys().filter(|_| !matches!(right.verb.as_str(), "publish" | "report"));
+    let keys =
+        service.auth().kubernetes_keys().filter(|_| !matches!(right.verb.as_str(), "publish" | "report"));
     let manifest = keys.and_then(|keys| manifest(&keys.audience, subject.as_str(), right));
     manifest.unwrap_or_else(|| command(subject.as_str(), right))
 }
@@ -61,7 +62,7 @@ fn command(subject: &str, right: &Right) -> String {
     if reads_keys || matches!(verb, "publish" | "report") {
         // The built-in roles with these verbs allow far more, except that `viewer` reads no secret values.
         let name = right.name.as_deref().and_then(|name| name.split_inclusive('*').next()).unwrap_or("*");
-        let role = format!("{verb}er-{}", hex(&digest(&[name.as_bytes()])[..4]));
+        let role = format!("{verb}er-{}", hex::encode(&digest(&[name.as_bytes()])[..4]));
         let rule = shell_word(&format!("{verb}:keys/{name}"));
         return format!(
             "holdfast access role put {role} --rule {rule} && holdfast access grant {subject} {role}{scope}"
@@ -88,7 +89,7 @@ fn manifest(audience: &str, subject: &str, right: &Right) -> Option<String> {
     }
     .ok()?;
     // Applying one hint must not replace the grant of another.
-    let suffix = hex(&digest(&[spec.as_bytes()])[..4]);
+    let suffix = hex::encode(&digest(&[spec.as_bytes()])[..4]);
     Some(format!(
         "apiVersion: holdfast.dev/v1alpha1\nkind: HoldfastAccess\nmetadata: {{name: {}, namespace: {}}}\nspec:\n{spec}",
         quoted(&format!("{account_namespace}-{suffix}")),

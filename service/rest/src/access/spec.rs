@@ -10,7 +10,7 @@ use holdfast_node::service::record_time_now_ms;
 
 use super::rights::{self, ALL_NAMESPACES};
 use crate::error::ApiError;
-use crate::request::{hex, in_range, invalid_field};
+use crate::request::{in_range, invalid_field};
 use crate::respond::non_empty;
 
 /// The lifetime of a static token that is registered without an expiry.
@@ -107,7 +107,7 @@ impl RecordJson for api::Token {
         Some(Self {
             name: name.clone(),
             subject: Some(subject.to_string()),
-            sha256: hex(&digest.0),
+            sha256: hex::encode(digest.0),
             issued_at: Some(created_ms / 1_000),
             expires_at: expires_ms.map(|ms| ms / 1_000),
             suspended: matches!(spec, Spec::SuspendedToken(_)).then_some(true),

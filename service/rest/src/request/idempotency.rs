@@ -6,7 +6,7 @@ use holdfast_core::domain::ReplayKey;
 use holdfast_node::service::{Caller, Service};
 use http::HeaderMap;
 
-use super::{Context, IDEMPOTENCY_KEY_BYTES_MAX, digest, hex, invalid_header, text_header};
+use super::{Context, IDEMPOTENCY_KEY_BYTES_MAX, digest, invalid_header, text_header};
 use crate::error::ApiError;
 use crate::openapi;
 
@@ -58,7 +58,7 @@ impl Context {
             Some(RegisteredKey(owned)) => owned,
             None => owned_key(&self.caller, &key),
         };
-        Ok(Some(owned.map_or(key, |owned| hex(&owned))))
+        Ok(Some(owned.map_or(key, |owned| hex::encode(owned))))
     }
 
     /// The replay key of this request, if it carries an `Idempotency-Key`.
@@ -90,6 +90,6 @@ impl Context {
             }
             None => rand::random(),
         };
-        Ok(hex(&bytes[..16]))
+        Ok(hex::encode(&bytes[..16]))
     }
 }

@@ -19,7 +19,6 @@ use holdfast_node::auth::Authenticated;
 use holdfast_node::service::{Caller, Permit};
 use http::header::CONTENT_ENCODING;
 use http::{HeaderMap, HeaderValue, Method, Uri};
-pub(crate) use json::{json, json_text, json_up_to, parse_json, parsed_bytes};
 use serde_json::{Map, Value};
 use sha2::{Digest, Sha256};
 use tokio::time::Instant;
@@ -27,6 +26,7 @@ use tokio::time::Instant;
 use self::idempotency::RegisteredKey;
 use crate::error::{self, ApiError};
 use crate::{lock_names, respond};
+pub(crate) use json::{json, json_text, json_up_to, parse_json, parsed_bytes};
 
 /// The media type of a value that was sent without one, or with the form type that `curl -d` sends by
 /// default.
@@ -166,8 +166,6 @@ impl Context {
         Ok(Some(Guard { lock: lock_names::lock_name(kind, name)?, token }))
     }
 }
-
-pub(crate) use holdfast_node::backup::hex;
 
 /// The value of a header that may be sent at most once.
 fn single_header<'h>(headers: &'h HeaderMap, name: &str) -> Result<Option<&'h HeaderValue>, ApiError> {

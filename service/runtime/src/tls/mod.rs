@@ -8,12 +8,11 @@ mod credentials;
 mod stream;
 mod verifier;
 
-use std::fmt;
-use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
+use std::{fmt, io};
 
 use jiff::Timestamp;
 use rustls::pki_types::ServerName;
@@ -65,6 +64,16 @@ impl AccessMode {
     /// Returns the mode with this value of `--access`.
     pub fn named(name: &str) -> Option<Self> {
         clap::ValueEnum::from_str(name, false).ok()
+    }
+
+    /// Returns the mode that another node has named. One that this build does not know is no weaker one.
+    pub fn reported(name: &str) -> Self {
+        Self::named(name).unwrap_or(Self::Enforced)
+    }
+
+    /// Returns the mode of data from a release that recorded none. Only a secured cluster can have written a binding.
+    pub const fn of_unrecorded(has_bindings: bool) -> Self {
+        if has_bindings { Self::Enforced } else { Self::Open }
     }
 
     /// Returns whether the node has TLS and identities.

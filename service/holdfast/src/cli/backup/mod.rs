@@ -17,7 +17,7 @@ use holdfast_cli::run::runtime;
 use holdfast_cli::target::ClientTarget;
 use holdfast_core::NodeId;
 use holdfast_core::domain::Table;
-use holdfast_node::backup::{BackupError, BackupItem, BackupSummary, Manifest, RestoreError, Unpacker};
+use holdfast_restore::{BackupError, BackupItem, BackupSummary, Manifest, RestoreError, Unpacker};
 use holdfast_runtime::exit::{ExitReason, Fatal};
 use serde::Serialize;
 
@@ -253,7 +253,7 @@ fn verify(args: &VerifyArgs) -> Result<(), Fatal> {
     let from = identities.decode(&mut stored).map_err(unreadable)?;
     let mut progress = ByteProgress::start();
     let on_progress = |bytes| progress.update("checked", bytes, size.map(|size| size.saturating_sub(bytes)));
-    let verified = holdfast_node::backup::verify(from, on_progress).map_err(unusable)?;
+    let verified = holdfast_restore::verify(from, on_progress).map_err(unusable)?;
     drop(progress);
     if let Some(etcd) = &verified.etcd {
         let text = format!(

@@ -15,11 +15,11 @@ use holdfast_api::cluster::{BootstrapRequest, ClusterView, Phase};
 use holdfast_cli::membership::{ClusterClient, JoinGoal};
 use holdfast_cli::output::{self, Format};
 use holdfast_cli::signal::StopSignal;
-use holdfast_node::Node;
-use holdfast_node::config::{
+use holdfast_config::{
     AccessArgs, BootstrapArgs, EtcdArgs, Hosts, LogFormat, NodeConfig, RaftArgs, ServeArgs, StandbyArgs,
     ZookeeperArgs,
 };
+use holdfast_node::Node;
 use holdfast_runtime::exit::{ExitReason, Fatal};
 
 use self::ports::NodePorts;

@@ -3,8 +3,8 @@
 use std::io::ErrorKind;
 use std::ops::Range;
 
+use holdfast_config::NodeConfig;
 use holdfast_node::ListenError;
-use holdfast_node::config::NodeConfig;
 use holdfast_runtime::exit::{ExitReason, Fatal};
 
 use super::DevArgs;

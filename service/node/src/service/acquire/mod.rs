@@ -369,7 +369,7 @@ impl Service {
     async fn end_of_credential(&self, caller: &Caller) -> String {
         loop {
             tokio::time::sleep(RENEW_PERIOD).await;
-            if let Err(error) = self.recheck(&caller.authenticated) {
+            if let Err(error) = self.auth.recheck(&caller.authenticated) {
                 return error.denial_reason().unwrap_or_default();
             }
         }
@@ -405,7 +405,7 @@ impl Service {
         let detail = tokio::select! {
             biased;
             result = Box::pin(wait.run(acquisition, until, (asked_at, remaining_ms))) => return result,
-            () = self.wait_for_leadership(|now| now.leading != leadership) => {
+            _ = self.raft.wait_for_leadership(|now| now.leading != leadership) => {
                 "the leader changed; the claim stays queued"
             }
             _ = self.drain.refusal(Work::Request) => "node is shutting down; the claim stays queued",

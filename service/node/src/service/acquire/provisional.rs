@@ -39,11 +39,11 @@ impl Service {
         Ok(acquired)
     }
 
-    /// Withdraws the grants that were not confirmed in time, while this node leads. Runs for the life of the node.
+    /// Withdraws the grants that were not confirmed in time. A job of the leader.
     pub(crate) async fn withdraw_unconfirmed(self: Arc<Self>) {
         loop {
             tokio::time::sleep(RENEW_PERIOD).await;
-            if self.raft.status().leading.is_none() || self.raft.is_retired() {
+            if self.raft.is_retired() {
                 continue;
             }
             let now = self.raft.log_time();

@@ -43,7 +43,7 @@ impl Service {
         is_former: impl Fn(&NamespaceName) -> bool + Send + 'static,
     ) -> Result<(), String> {
         let unknown = || "it has yet to check whether leases have keys in another namespace".to_owned();
-        if !self.try_catch_up().await {
+        if !self.auth.try_catch_up().await {
             return Err(unknown());
         }
         let service = Arc::clone(self);

@@ -10,13 +10,13 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use holdfast_api::cluster::MemberProblem;
+use holdfast_config::NodeConfig;
 use holdfast_core::NodeId;
 use holdfast_core::access::Requester;
 use holdfast_runtime::scheduling::next_tick;
 use serde::{Deserialize, Serialize};
 
 use super::Api;
-use crate::config::NodeConfig;
 use crate::service::forward::{Lane, Operation};
 use crate::service::route::Effect;
 use crate::service::status::api_id;
@@ -98,7 +98,7 @@ fn flags_of(config: &NodeConfig) -> BTreeMap<String, String> {
         add("--zookeeper-max-request-bytes", &zookeeper.frame_bytes_max);
         add("--zookeeper-allow-plaintext", &zookeeper.allows_plaintext);
     }
-    if config.access_mode.is_secure() {
+    if config.access.mode.is_secure() {
         let clients = config.access.jwt.clients.iter().map(|(issuer, client)| format!("{issuer}={client}"));
         add("--oidc-clients", &list(clients.collect()));
         add("--jwt-lifetime-hours", &config.access.jwt.lifetime_hours);
@@ -171,7 +171,7 @@ impl Service {
         let mut logged = Vec::new();
         let mut has_compared = false;
         loop {
-            self.wait_for_leadership(|status| status.leader.is_some()).await;
+            self.raft.wait_for_leadership(|status| status.leader.is_some()).await;
             has_compared |= Box::pin(self.compare_once()).await;
             let mut problems = self.api_problems();
             problems.retain(|problem| problem.id == api_id(self.node_id));

@@ -1,21 +1,17 @@
 //! Holds the report of a consumer until it should have another release. A release is sent whole, in one response.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_api::releases::ConsumerReport;
 use holdfast_core::access::Resource;
 use holdfast_core::{NamespaceName, Revision};
+use holdfast_rollout::{Assigned, PrefixId, UNREADABLE};
 use holdfast_runtime::serving::Work;
-use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout};
 
-use super::consumer::{UNREADABLE, hash};
-use super::places::{self, PLACES_MAX, Places};
+use super::GetRelease;
 use super::queries::ReleaseContents;
-use super::{GetRelease, PrefixId};
 use crate::service::request::AccessRequest;
 use crate::service::{Caller, ReadMode, Result, Revised, Service};
 
@@ -25,10 +21,6 @@ pub const REPORT_WAIT_MS_MAX: u64 = 10_000;
 const EVIDENCE_PERIOD_MS_MIN: u64 = 1_000;
 /// The time for which a delivery waits until the places of its step are stored.
 const PLACES_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// For each prefix on which reports wait, the revision of the last change to its releases.
-#[derive(Default)]
-pub(crate) struct ConfigReleaseWaiters(Mutex<BTreeMap<PrefixId, watch::Sender<Revision>>>);
 
 /// The response to a report.
 #[derive(Default)]
@@ -42,19 +34,9 @@ pub struct Delivery {
     pub is_provisional: bool,
 }
 
-/// The place of a consumer in this node's state.
-struct Assigned {
-    revision: u64,
-    name: String,
-    /// The pause of the rollout, if that has reached the consumer.
-    pause_ms: Option<u64>,
-    /// Whether the rollout has reached the consumer, and a new leader would not yet give it a place.
-    lacks_place: bool,
-}
-
-impl Assigned {
-    const fn delivery(&self, contents: Option<ReleaseContents>) -> Delivery {
-        Delivery { revision: self.revision, contents, is_provisional: self.pause_ms.is_some() }
+impl Delivery {
+    const fn of(assigned: &Assigned, contents: Option<ReleaseContents>) -> Self {
+        Self { revision: assigned.revision, contents, is_provisional: assigned.pause_ms.is_some() }
     }
 }
 
@@ -84,30 +66,18 @@ impl Service {
         // A node that lags could otherwise deliver a release that has been withdrawn.
         self.reach(changed).await?;
 
-        // The subscription precedes the first read of the assignment, so no change is missed. No releases have the initial
-        // revision, so the first update always wakes the report.
+        // The subscription precedes the first read of the assignment, so no change is missed.
         let id = (namespace.clone(), prefix.clone());
-        let waiters = &self.config_release_waiters.0;
-        let changes =
-            waiters.lock().entry(id.clone()).or_insert_with(|| watch::Sender::new(Revision::MAX)).subscribe();
-        let mut changes = scopeguard::guard(changes, |changes| {
-            // The lock keeps another report from subscribing between the check and the removal.
-            let mut waiters = waiters.lock();
-            drop(changes);
-            if waiters.get(&id).is_some_and(watch::Sender::is_closed) {
-                waiters.remove(&id);
-            }
-        });
-
+        let mut changes = self.rollouts.subscribe(&id);
         let mut was_provisional = false;
         loop {
-            let assigned = self.assigned(&id, report)?;
+            let assigned = self.rollouts.assigned(&id, report)?;
             let is_other = assigned.revision != report.received;
             let wait = if report.leaving {
                 Duration::ZERO
             } else if is_other && assigned.revision != 0 {
                 match Box::pin(self.deliver(caller, &id, report, &assigned, &mut changes)).await? {
-                    Some(contents) => return Ok(self.revised(assigned.delivery(Some(contents)))),
+                    Some(contents) => return Ok(self.revised(Delivery::of(&assigned, Some(contents)))),
                     None => continue,
                 }
             } else if is_other || (was_provisional && assigned.pause_ms.is_none()) {
@@ -120,7 +90,7 @@ impl Service {
             };
 
             if wait <= began.elapsed() {
-                return Ok(self.revised(assigned.delivery(None)));
+                return Ok(self.revised(Delivery::of(&assigned, None)));
             }
 
             was_provisional = assigned.pause_ms.is_some();
@@ -133,28 +103,9 @@ impl Service {
             };
             caller.permit.while_waiting(waiting).await?;
             self.check_open()?;
-            self.recheck(&caller.authenticated)?;
+            self.auth.recheck(&caller.authenticated)?;
             self.require(caller, AccessRequest::Prefix(namespace, Resource::Keys, prefix)).await?;
         }
-    }
-
-    fn assigned(&self, (namespace, prefix): &PrefixId, report: &ConsumerReport) -> Result<Assigned> {
-        Ok(self.raft.read(|view| {
-            let releases = view.releases(namespace, prefix)?;
-            let cohort = view.rollout_progress(namespace, prefix)?.unwrap_or_default().cohort;
-            let rank = hash(&report.name);
-            let revision = places::assigned(&releases, &cohort, rank, report).unwrap_or_default();
-            let rollout = releases.rollout.as_ref().filter(|rollout| rollout.release == revision);
-            let places = Places::from(&cohort);
-            let is_unfixed = rollout.is_some_and(|rollout| places.step < rollout.begun);
-            let has_room = places.holders.len() < PLACES_MAX;
-            Ok(Assigned {
-                revision: revision.as_u64(),
-                name: releases.get(revision).map(|release| release.name.clone()).unwrap_or_default(),
-                pause_ms: rollout.map(|rollout| rollout.pause_ms),
-                lacks_place: is_unfixed && has_room && !report.once && !places.holders.contains(&rank),
-            })
-        })?)
     }
 
     /// Reads a release for a consumer. Returns `None` if the consumer should have another one by now.
@@ -180,14 +131,15 @@ impl Service {
         {
             tell_leader(false).await?;
             // The next leader must know of it too.
-            let is_unrecorded = |_: &Revision| self.assigned(id, report).is_ok_and(|now| now.lacks_place);
+            let is_unrecorded =
+                |_: &Revision| self.rollouts.assigned(id, report).is_ok_and(|now| now.lacks_place);
             let recorded = async { drop(changes.wait_for(|revision| !is_unrecorded(revision)).await) };
             if caller.permit.while_waiting(timeout(PLACES_TIMEOUT, recorded)).await?.is_err() {
                 // The leader is slow, has no room for the report, or has changed.
                 tell_leader(false).await?;
             }
             // The release may have been withdrawn during the wait.
-            if self.assigned(id, report)?.revision != assigned.revision {
+            if self.rollouts.assigned(id, report)?.revision != assigned.revision {
                 return Ok(None);
             }
         }
@@ -203,25 +155,6 @@ impl Service {
                     tell_leader(true).await?;
                 }
                 other.map(|_| None)
-            }
-        }
-    }
-
-    /// Wakes the reports whose releases have changed. Runs for the life of the node.
-    pub(crate) async fn wake_consumers(self: Arc<Self>) {
-        let mut changes = self.raft.watch_releases();
-        while changes.changed().await.is_ok() {
-            let ids: Vec<_> = self.config_release_waiters.0.lock().keys().cloned().collect();
-            for id in ids {
-                // A failed read stops the node.
-                if let Ok(releases) = self.raft.read(|view| view.releases(&id.0, &id.1))
-                    && let Some(sender) = self.config_release_waiters.0.lock().get(&id)
-                {
-                    sender.send_if_modified(|known| {
-                        std::mem::replace(known, releases.revision) != releases.revision
-                    });
-                }
-                tokio::task::consume_budget().await;
             }
         }
     }

@@ -1,20 +1,9 @@
-//! Releases of config: the commands on them, their delivery, and the rollouts that the leader drives.
-//!
-//! ```text
-//!   consumer ── report ──▶ any node ── forwards it ──▶ leader: `consumers`, in memory ──▶ `driver`, `decision`
-//!       ▲                     │ `delivery` waits                                            │ advance, abort
-//!       └───── release ───────┴──────────────────── replicated state ◀──────────────────────┘
-//! ```
+//! Releases of config: the commands on them, their delivery, and their status. The crate `rollout` decides who gets which.
 
-mod consumer;
-mod consumers;
-mod decision;
 mod delivery;
 mod draft;
-mod driver;
-mod fleet;
-mod places;
 mod queries;
+mod reports;
 mod status;
 
 use holdfast_api::releases as api;
@@ -24,26 +13,16 @@ use holdfast_core::domain::{
     RolloutAction, RolloutOptions, Success,
 };
 use holdfast_core::{LogTime, NamespaceName, Revision};
+use holdfast_rollout::{Gate, Places};
 
-pub(crate) use self::consumers::Consumers;
-pub(super) use self::consumers::{RecordReport, RecordReportWithoutVote};
-pub(crate) use self::delivery::ConfigReleaseWaiters;
 pub use self::delivery::{Delivery, REPORT_WAIT_MS_MAX};
 pub use self::draft::{ConfigState, merge_layers};
-use self::places::{Gate, Places};
 pub use self::queries::{GetRelease, ListReleases};
+pub(super) use self::reports::{RecordReport, RecordReportWithoutVote};
 pub use self::status::GetReleaseStatus;
 use super::request::AccessRequest;
 use super::write::Propose;
 use super::{Caller, ReadMode, Result, Revised, Service, ServiceError};
-
-/// The prefix that releases and consumers belong to.
-type PrefixId = (NamespaceName, String);
-
-/// Returns the pause of a rollout that names none. Without steps, all consumers have the release at once, so it is short.
-pub const fn default_pause_ms(has_steps: bool) -> u64 {
-    if has_steps { 60_000 } else { 5_000 }
-}
 
 /// The settings of a new rollout besides its steps and its pause.
 #[derive(Debug, Clone, Copy, Default)]
@@ -73,12 +52,13 @@ impl Service {
         let (releases, progress) = self.raft.read(|view| {
             Ok((view.releases(&namespace, &prefix)?, view.rollout_progress(&namespace, &prefix)?))
         })?;
-        let places = Places::from(&progress.unwrap_or_default().cohort);
+        let mut places = Places::from(&progress.unwrap_or_default().cohort);
         let has_passed =
             releases.rollout.is_some_and(|it| it.begun == places.step) && places.gate == Gate::Passed;
         // A command that is bound to fail is still proposed, so that the retry of one that has succeeded gets its first result.
         let seen = if has_passed { releases.revision } else { Revision::ZERO };
-        let cohort = Cohort::from(&Places { gate: Gate::Continued, ..places });
+        places.gate = Gate::Continued;
+        let cohort = Cohort::from(&places);
         let command = ReleaseCommand { namespace, prefix, action: ReleaseAction::SetCohort { seen, cohort } };
         self.change_releases(caller, command, RolloutSettings::default(), replay).await
     }

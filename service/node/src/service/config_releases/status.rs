@@ -6,11 +6,9 @@ use holdfast_api::releases as api;
 use holdfast_core::access::Resource;
 use holdfast_core::domain::{Cohort, Releases, RolloutEvent, RolloutEventKind, Secrets};
 use holdfast_core::{LogTime, NamespaceName, Revision};
+use holdfast_rollout::{CONTINUE, Consumer, Gate, Observed, Places, UNREADABLE, assigned};
 use serde::{Deserialize, Serialize};
-use tokio::time::Instant;
 
-use super::consumer::{Consumer, UNREADABLE};
-use super::places::{self, Gate, Places};
 use crate::service::cluster::AsJson;
 use crate::service::read::StateAt;
 use crate::service::request::AccessRequest;
@@ -47,22 +45,17 @@ impl Query for GetReleaseStatus {
         status.history = history.into_iter().rev().map(|event| event_view(event, state.now)).collect();
 
         let id = (namespace.clone(), prefix.clone());
-        let registry = state.service.registry();
-        let mut consumers = registry.of(&id);
-        let now = Instant::now();
-        consumers.retain(|it| it.is_present(registry.listens_since, now));
-        let failure = registry.failures.get(&id).cloned();
-        status.complete = registry.is_complete(namespace);
-        if let Some((rollout, driven)) = status.rollout.as_mut().zip(registry.rollouts.get(&id)) {
-            rollout.waiting_for.clone_from(&driven.waiting_for);
-            rollout.deadline_in_ms = Some(driven.deadline.ms_since(state.now));
+        let Observed { mut consumers, is_complete, failure, step } = state.service.rollouts.observed(&id);
+        status.complete = is_complete;
+        if let Some((rollout, (waiting_for, deadline))) = status.rollout.as_mut().zip(step) {
+            rollout.waiting_for = waiting_for;
+            rollout.deadline_in_ms = Some(deadline.ms_since(state.now));
         }
-        drop(registry);
         if let Some(rollout) = &mut status.rollout {
             let places = Places::from(&viewer.cohort);
             let gate = if places.step == rollout.begun { places.gate } else { Gate::Testing };
             rollout.awaits_continue =
-                gate == Gate::Passed && rollout.waiting_for.as_deref() == Some(super::decision::CONTINUE);
+                gate == Gate::Passed && rollout.waiting_for.as_deref() == Some(CONTINUE);
             rollout.deadline_in_ms.take_if(|_| gate != Gate::Testing);
         }
 
@@ -130,7 +123,7 @@ impl ConsumerViewer<'_> {
         if report.released {
             view.lacks_vote = !consumer.has_vote;
             let assigned =
-                places::assigned(&self.releases, &self.cohort, consumer.rank, report).map(Revision::as_u64);
+                assigned(&self.releases, &self.cohort, consumer.rank, report).map(Revision::as_u64);
             view.release =
                 self.releases.get(Revision::new(report.applied)).map(|release| release.name.clone());
             // The health checks end with the rollout, so a failed one that it has tolerated is only the last error.

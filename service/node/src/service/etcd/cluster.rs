@@ -125,7 +125,7 @@ impl Service {
         }
         let write = Propose::new(Command::Etcd(EtcdCommand::Advertise { node, url }), None);
         loop {
-            self.wait_for_leadership(|status| status.leader.is_some()).await;
+            self.raft.wait_for_leadership(|status| status.leader.is_some()).await;
             let advertising = async {
                 self.adopt_etcd_defaults().await?;
                 self.reach(self.propose_own(&write).await?.revision).await

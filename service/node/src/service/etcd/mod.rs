@@ -16,6 +16,7 @@ use holdfast_core::domain::{
 };
 use holdfast_core::{NamespaceName, Revision};
 use holdfast_runtime::seeded_bugs::{self, SeededBug};
+use holdfast_watch::{EtcdEvent, EtcdWatch, EtcdWatcher, EtcdWatchers, StreamPermit};
 
 pub use self::cluster::{EtcdMember, EtcdStatus};
 pub use self::leases::{GetLease, LeaseInfo, ListLeases};
@@ -24,7 +25,6 @@ use crate::service::request::AccessRequest;
 use crate::service::secrets::SecretGuard;
 use crate::service::write::Propose;
 use crate::service::{Api, Caller, Meter, ReadMode, Result, Revised, Service, ServiceError, Share};
-use crate::watch::{EtcdEvent, EtcdWatch, EtcdWatcher, EtcdWatchers, StreamPermit};
 
 /// The work that a read may do on an async worker. A larger one starts again as a scan.
 const INLINE_BUDGET: ReadBudget = ReadBudget { keys: 512, bytes: 2 << 20 };
@@ -284,7 +284,7 @@ impl Service {
         }
         loop {
             tokio::time::sleep(CREDENTIAL_CHECK_PERIOD).await;
-            let checked = self.recheck(&caller.authenticated);
+            let checked = self.auth.recheck(&caller.authenticated);
             if let Err(error) = checked.and_then(|()| Ok(authorize(&self.policy(), caller.requester(), &[])?))
             {
                 return error;
@@ -370,7 +370,7 @@ impl Service {
         let check = Box::new(move |events: &[EtcdEvent]| {
             // The watcher counts for the node and the account as long as it has this check.
             let _counted = (&permit, &share);
-            service.recheck(&caller)?;
+            service.auth.recheck(&caller)?;
             let policy = Some(service.policy().revision());
             if caller.requester.is_enforced && std::mem::replace(&mut checked_at, policy) != policy {
                 service.decide(&caller.requester, &AccessRequest::EtcdWatch(&watched))??;

@@ -1,13 +1,6 @@
 //! JSON Schemas on key prefixes: binding and reading them, and the leader's validation of writes.
 
-mod cost;
-mod documents;
-mod pool;
 mod trees;
-mod validator;
-mod worker;
-
-use std::fmt;
 
 use bytes::Bytes;
 use holdfast_core::access::{Requester, Resource};
@@ -16,12 +9,11 @@ use holdfast_core::domain::{
     WrittenValue,
 };
 use holdfast_core::limits::PAGE_ROWS_MAX;
-use holdfast_core::{ConfigKey, NamespaceName, Revision};
+use holdfast_core::{NamespaceName, Revision};
+use holdfast_error::Violation;
+use holdfast_schema::Document;
 use serde::{Deserialize, Serialize};
 
-pub(crate) use self::pool::ValidatorPool;
-use self::worker::Document;
-pub use self::worker::run_schema_worker;
 use crate::service::read::StateAt;
 use crate::service::request::AccessRequest;
 use crate::service::route::Effect;
@@ -34,30 +26,6 @@ const VALIDATIONS_MAX: usize = 4;
 const VIOLATIONS_MAX: usize = 100;
 /// Pages of existing values that binding a schema checks.
 const CHECKED_PAGES_MAX: usize = 100;
-
-/// A value that does not fit a schema.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Violation {
-    /// The value's key.
-    pub key: ConfigKey,
-    /// The prefix that the schema is bound to.
-    pub prefix: String,
-    /// The JSON pointer of the mistake; empty for the whole value.
-    pub pointer: String,
-    /// The mistake.
-    pub message: String,
-}
-
-impl fmt::Display for Violation {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { key, prefix, pointer, message } = self;
-        write!(f, "the value of {key} does not fit the schema of prefix {prefix:?}")?;
-        if !pointer.is_empty() {
-            write!(f, " at {pointer}")?;
-        }
-        write!(f, ": {message}")
-    }
-}
 
 /// The result of binding a schema.
 #[derive(Debug)]

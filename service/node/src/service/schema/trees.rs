@@ -7,9 +7,9 @@ use holdfast_core::NamespaceName;
 use holdfast_core::access::Resource;
 use holdfast_core::domain::{ReleaseAction, ReleaseCommand, ReplayKey};
 use holdfast_runtime::document::{VALUES_KEYWORD, names};
+use holdfast_schema::Document;
 use serde_json::{Map, Value};
 
-use super::worker::Document;
 use crate::service::request::AccessRequest;
 use crate::service::{Caller, Result, Service, ServiceError, merge_layers};
 

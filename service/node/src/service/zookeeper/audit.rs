@@ -1,11 +1,11 @@
 //! Audits ZooKeeper requests, whose errors are part of a successful result.
 
+use holdfast_auth::audit::Outcome;
 use holdfast_core::domain::{TreeAction, TreeCommand, ZnodeOp, ZnodeOutcome, ZnodeRead};
 use holdfast_core::znode::Code;
 use holdfast_core::{NamespaceName, Revision};
 
 use super::session::ReadResults;
-use crate::audit::Outcome;
 use crate::service::authorization::AuditedRequest;
 use crate::service::request::Znodes;
 

@@ -133,7 +133,7 @@ impl Service {
         loop {
             // A tree cannot be deleted, so a mistaken flag must not create one.
             self.wait_for_agreement(Api::Zookeeper).await;
-            self.wait_for_leadership(|status| status.leader.is_some()).await;
+            self.raft.wait_for_leadership(|status| status.leader.is_some()).await;
             let creating = async {
                 // With the keys of a tree, the cluster would no longer count as new.
                 if self.config.etcd.is_some() {
@@ -157,15 +157,14 @@ impl Service {
         }
     }
 
-    /// Deletes containers and TTL nodes while this node leads, whether or not it has a listener. Runs for the life of the node.
+    /// Deletes containers and TTL nodes, whether or not this node has a listener. A job of the leader.
     pub(crate) async fn delete_containers(self: Arc<Self>) {
         let period = if self.config.zookeeper.is_some() { CONTAINER_PERIOD } else { IDLE_CONTAINER_PERIOD };
         loop {
             tokio::time::sleep_until(next_tick(period)).await;
             let mut pacer = holdfast_raft::Pacer::new(&self.raft);
-            while self.raft.status().leading.is_some()
-                && let Ok(Some(tree)) =
-                    self.raft.read(|view| view.tree_with_due_containers(self.raft.log_time()))
+            while let Ok(Some(tree)) =
+                self.raft.read(|view| view.tree_with_due_containers(self.raft.log_time()))
                 && Box::pin(
                     self.propose_own(&Propose::new(command(&tree, TreeAction::DeleteContainers), None)),
                 )

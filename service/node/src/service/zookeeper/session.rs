@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use holdfast_auth::{Authenticated, SessionPassword};
 use holdfast_core::access::Requester;
 use holdfast_core::domain::{
     Command, Rejection, SessionState, Success, TreeAction, ZnodeAccess, ZnodeEvent, ZnodeOp, ZnodeOutcome,
@@ -10,13 +11,12 @@ use holdfast_core::domain::{
 use holdfast_core::znode::{Acl, Code, Identity};
 use holdfast_core::{ConfigKey, NamespaceName, Revision, SessionId};
 use holdfast_runtime::seeded_bugs::{self, SeededBug};
+use holdfast_watch::{TreeWatches, WatchKind};
 use tokio_util::sync::CancellationToken;
 
 use super::command;
-use crate::auth::{Authenticated, SessionPassword};
 use crate::service::request::AccessRequest;
 use crate::service::{AllowanceKind, Caller, Meter, Result, Revised, Service, ServiceError};
-use crate::watch::{TreeWatches, WatchKind};
 
 /// The memory of the results of one request.
 const RESULT_BYTES_MAX: usize = 32 << 20;
@@ -156,7 +156,7 @@ impl TreeSession {
 
     /// Runs requests as one log entry. Entries can overtake each other, so a session must have only one in flight.
     pub async fn write(&self, caller: &Caller, requests: Vec<Vec<ZnodeOp>>) -> Result<Vec<ZnodeOutcome>> {
-        self.service.recheck(&self.client)?;
+        self.service.auth.recheck(&self.client)?;
         // The state machine checks the connection number, which fences a delayed write once the session has moved.
         let connection = if seeded_bugs::active(SeededBug::ZookeeperNoConnectionNumber) {
             Revision::MAX
@@ -190,7 +190,7 @@ impl TreeSession {
     /// Reads znodes at one revision. [`Permit::take_result`](crate::service::Permit::take_result) has the charge for large results.
     pub async fn read(&self, caller: &Caller, reads: Vec<(ZnodeRead, String)>) -> Result<ReadResults> {
         let service = &self.service;
-        service.recheck(&self.client)?;
+        service.auth.recheck(&self.client)?;
         let audited = service.begin(caller, AccessRequest::Tree(&self.namespace));
         let reads = &Arc::new(Reads { namespace: self.namespace.clone(), access: self.access(), reads });
 
@@ -247,7 +247,7 @@ impl TreeSession {
         while let Some((revision, event)) = self.watches.next(up_to).await? {
             // A watch outlives the request that set it, so the credential and the policy are checked for every event.
             if self.client.requester.is_enforced {
-                self.service.recheck(&self.client)?;
+                self.service.auth.recheck(&self.client)?;
                 self.service.decide(&self.client.requester, &AccessRequest::Tree(&self.namespace))??;
             }
             if self.access().check(&event.acl, Acl::READ).is_ok() {

@@ -10,7 +10,7 @@ use holdfast_api::query::{ReadQuery, SnapshotQuery};
 use holdfast_api::succession::SwitchCheck;
 use holdfast_core::domain::RestoreKind;
 use holdfast_core::{NamespaceName, Revision};
-use holdfast_node::backup::{RestoreEncryption, RestoreError, RestoreRequest, Survivor, restore};
+use holdfast_restore::{RestoreEncryption, RestoreError, RestoreRequest, Survivor, restore};
 use holdfast_storage::data_dir::Occupant;
 use rand::{random_bool, random_range};
 use tokio::time::sleep;

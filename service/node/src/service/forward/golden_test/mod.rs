@@ -15,7 +15,6 @@ use serde::de::DeserializeOwned;
 
 use self::sampler::Sampler;
 use super::{Operation, check_encodings, encode};
-use crate::backup::hex;
 use crate::service::ServiceError;
 
 pub(super) struct Pinned {
@@ -32,7 +31,8 @@ impl Pinned {
     }
 
     fn check<T: Serialize + DeserializeOwned>(&mut self, name: &str) {
-        let show = |value: T| format!("{}\t{}", hex(&encode(&value)), serde_json::to_string(&value).unwrap());
+        let show =
+            |value: T| format!("{}\t{}", hex::encode(encode(&value)), serde_json::to_string(&value).unwrap());
         for [_, variants, bytes, json] in self.unread.extract_if(.., |line| line[0] == name) {
             let raw: Vec<_> = (0..bytes.len() / 2)
                 .map(|at| u8::from_str_radix(&bytes[2 * at..][..2], 16).unwrap())
