@@ -6,30 +6,23 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_core::access::Requester;
 use holdfast_core::deadlines::{Deadlines, Renewal};
-use holdfast_core::domain::{
-    Change, ClaimRef, ClaimView, Command, Event, Expire, Rejection, SessionRef, SessionState, WaitRef,
-};
+use holdfast_core::domain::{Change, ClaimRef, ClaimView, Command, Event, Expire, SessionRef, WaitRef};
 use holdfast_core::{LeaderId, Revision, SessionId, limits};
-use holdfast_raft::{Handle, Notice, Pacer, ProposeError, ReadError};
+use holdfast_error::ServiceError;
+use holdfast_raft::{Handle, Pacer, ProposeError, ReadError};
+use holdfast_runtime::awake::AwakeClock;
 use holdfast_runtime::scheduling::next_tick;
 use holdfast_runtime::seeded_bugs::{self, SeededBug};
-use holdfast_watch::{Feed, TreeFeed};
 use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
-use tokio::sync::{Semaphore, SemaphorePermit, mpsc, watch};
+use tokio::sync::{Semaphore, SemaphorePermit, watch};
 use tokio::time::Instant;
 
-use crate::metrics::ActivityMetrics;
 use crate::revoking::Revoking;
-use crate::service::{Service, ServiceError};
-use crate::waits::Waits;
 
-/// The clock of stalls is read at least this often, and so are the deadlines.
+/// The deadlines are checked at least this often.
 const CHECK_PERIOD: Duration = Duration::from_millis(100);
-/// A reading that is later than this was stalled, and so were the keepalives: all deadlines move by the stall.
-const STALL_MIN: Duration = Duration::from_millis(200);
 /// A shorter stall is usual on a busy machine, and costs neither a session nor the leadership.
 const STALL_WARNING_MIN: Duration = Duration::from_secs(1);
 /// The longest pause that a large expiry leaves to clients. It delays the next expiry, for which a lock may be waiting.
@@ -60,8 +53,7 @@ pub(crate) struct Leases {
 
 struct Inner {
     origin: Instant,
-    /// The time by which [`Leases::read_clock`] runs again, unless the process stalls.
-    next_reading: Mutex<Instant>,
+    clock: Arc<AwakeClock>,
     shared: Semaphore,
     current: Mutex<Current>,
     followed: watch::Sender<Followed>,
@@ -75,6 +67,8 @@ struct Current {
     /// The revision that the deadlines were rebuilt from. They include the events up to it.
     rebuilt_at: Revision,
     pending: Option<PendingExpiry>,
+    /// The long pauses of the process that the deadlines allow for.
+    pauses: Duration,
 }
 
 /// An expiry that was proposed and is not settled. There is one at a time, and it is proposed until it is.
@@ -107,26 +101,6 @@ pub struct Renewed {
     pub revision: Revision,
 }
 
-/// Returns the claims of a live session that the requester may renew, and their revision.
-fn renewable(
-    leader: &Service,
-    requester: &Requester,
-    session: &SessionId,
-) -> Result<(Vec<ClaimView>, Revision), ServiceError> {
-    leader.raft.read(|view| {
-        if requester.is_enforced
-            && let Err(denial) = view.check_renewal(&leader.raft.policy(), requester, session)?
-        {
-            return Ok(Err(denial.into()));
-        }
-        Ok(match view.session(session)? {
-            Some(SessionState::Live(_)) => Ok((view.session_claims(session)?, view.meta()?.revision)),
-            Some(SessionState::Ended { reason, .. }) => Err(Rejection::SessionExpired { reason }.into()),
-            None => Err(Rejection::SessionNotFound.into()),
-        })
-    })?
-}
-
 /// Returns whether a tick should delete expired ids, so that the next clients do not wait for that. A busy leader needs none,
 /// because every entry deletes some.
 fn should_forget(handle: &Handle) -> bool {
@@ -134,23 +108,43 @@ fn should_forget(handle: &Handle) -> bool {
     applied.has_expired_ids && !applied.operating.is_retired && handle.proposals_pending() == 0
 }
 
-impl Default for Leases {
-    fn default() -> Self {
-        let followed = watch::Sender::new(Followed::default());
-        Self {
-            inner: Arc::new(Inner {
-                origin: Instant::now(),
-                next_reading: Mutex::new(Instant::now()),
-                shared: Semaphore::new(SHARED_RENEWALS_MAX),
-                current: Mutex::default(),
-                followed,
-                revoking: Revoking::default(),
-            }),
-        }
-    }
-}
-
 impl Leases {
+    pub(crate) fn new(clock: Arc<AwakeClock>) -> Self {
+        let inner = Inner {
+            origin: Instant::now(),
+            clock,
+            shared: Semaphore::new(SHARED_RENEWALS_MAX),
+            current: Mutex::default(),
+            followed: watch::Sender::default(),
+            revoking: Revoking::default(),
+        };
+        Self { inner: Arc::new(inner) }
+    }
+
+    /// Locks the deadlines, and first moves them by any new pause. Otherwise sessions would expire whose keepalives are still
+    /// unread because of it. Read the time before this, so that it includes every pause before that time.
+    fn current(&self) -> MutexGuard<'_, Current> {
+        let mut current = self.inner.current.lock();
+        let pauses = self.inner.clock.read().long_pauses;
+        let pause = pauses - std::mem::replace(&mut current.pauses, pauses);
+        if !pause.is_zero() && current.leadership.is_some() {
+            let stall_ms = u64::try_from(pause.as_millis()).unwrap_or(u64::MAX);
+            current.deadlines.stall(stall_ms);
+            let message = "leader was stalled; extending all session deadlines by the length of the stall";
+            if pause < STALL_WARNING_MIN {
+                tracing::info!(stall_ms, "{message}");
+            } else {
+                tracing::warn!(stall_ms, "{message}");
+            }
+        }
+        current
+    }
+
+    /// Returns the leadership that the deadlines belong to.
+    pub(crate) fn leadership(&self) -> Option<LeaderId> {
+        self.inner.current.lock().leadership
+    }
+
     /// This node's monotonic clock, in milliseconds.
     pub(crate) fn now_ms(&self) -> u64 {
         u64::try_from(self.inner.origin.elapsed().as_millis()).unwrap_or(u64::MAX)
@@ -166,10 +160,6 @@ impl Leases {
         &self.inner.revoking
     }
 
-    fn current(&self) -> MutexGuard<'_, Current> {
-        self.inner.current.lock()
-    }
-
     /// Returns the time that a session has left, if this node is the leader.
     pub(crate) fn remaining_ms(&self, session: &SessionId) -> Option<u64> {
         let current = self.current();
@@ -177,57 +167,8 @@ impl Leases {
         current.deadlines.remaining_ms(session, self.now_ms())
     }
 
-    /// Follows the state for the life of the node: every event in order, and every change of leadership.
-    pub(crate) async fn follow(
-        self,
-        handle: Handle,
-        waits: Waits,
-        feed: Feed,
-        tree_feed: Arc<TreeFeed>,
-        activity: Arc<ActivityMetrics>,
-        mut notices: mpsc::Receiver<Notice>,
-    ) {
-        let mut status = handle.watch_status();
-        activity.reload();
-        loop {
-            tokio::select! {
-                // Events first: a new leadership's deadlines are rebuilt from a state that is at least as new.
-                biased;
-                notice = notices.recv() => match notice {
-                    Some(Notice::Applied { mut events, entries, revision }) => {
-                        log_grants(&events);
-                        self.on_events(&events, revision);
-                        if waits.on_events(&events) {
-                            handle.announce_commit();
-                        }
-                        activity.on_applied(&entries, &events);
-                        // The tree feed goes first, because it removes the changes of trees from `events`.
-                        tree_feed.push(&mut events, revision);
-                        feed.push_if_watched(events, revision);
-                    }
-                    Some(Notice::Replaced) => {
-                        waits.close_all();
-                        // A snapshot has no events, so the deadlines are discarded. If this node leads, they are rebuilt below.
-                        self.lead(&handle, None);
-                        waits.on_replaced();
-                        tree_feed.replace(handle.applied().revision);
-                        feed.replace(handle.applied().revision);
-                        activity.reload();
-                    }
-                    None => return,
-                },
-                changed = status.changed() => if changed.is_err() { return },
-            }
-            let leading = status.borrow_and_update().leading;
-            if leading != self.current().leadership {
-                // The waits close before the rebuild, so that dropping them does not change the counts of the new deadlines.
-                waits.close_all();
-                self.lead(&handle, leading);
-            }
-        }
-    }
-
-    fn on_events(&self, events: &[Event], revision: Revision) {
+    pub(crate) fn on_events(&self, events: &[Event], revision: Revision) {
+        log_grants(events);
         let now_ms = self.now_ms();
         let mut current = self.current();
         if current.leadership.is_some() {
@@ -242,18 +183,19 @@ impl Leases {
     }
 
     /// Begins or ends a leadership: every session gets its full time again.
-    fn lead(&self, handle: &Handle, leadership: Option<LeaderId>) {
+    pub(crate) fn lead(&self, handle: &Handle, leadership: Option<LeaderId>) {
         let rebuilt = leadership.map(|leader| {
             let now_ms = self.now_ms();
             handle.read(|view| Ok((leader, view.meta()?.revision, Deadlines::rebuild(view, now_ms)?)))
         });
 
         let mut current = self.current();
+        let pauses = current.pauses;
         let outdated =
             current.pending.take().filter(|_| seeded_bugs::active(SeededBug::ExpiryWithoutLeaderCheck));
         *current = match rebuilt {
             Some(Ok((leader, rebuilt_at, deadlines))) => {
-                Current { leadership: Some(leader), deadlines, rebuilt_at, pending: None }
+                Current { leadership: Some(leader), deadlines, rebuilt_at, ..Current::default() }
             }
             Some(Err(error)) => {
                 tracing::error!(
@@ -265,6 +207,7 @@ impl Leases {
             None => Current::default(),
         };
         current.pending = outdated;
+        current.pauses = pauses;
         let leadership = current.leadership;
         let revision = current.rebuilt_at;
         drop(current);
@@ -289,19 +232,18 @@ impl Leases {
     }
 
     /// Renews a session from the receipt of a keepalive. Returns `None` if the response must wait for this node's disk, and
-    /// `may_wait_for_disk` does not allow that.
+    /// `may_wait_for_disk` does not allow that. `read_claims` returns its claims and their revision, if it is live and may be renewed.
     ///
     /// # Errors
     /// The keepalive must not be acknowledged.
-    pub(crate) async fn keepalive(
+    pub(crate) async fn keepalive<F: Future<Output = Result<(Vec<ClaimView>, Revision), ServiceError>>>(
         &self,
-        leader: &Service,
-        requester: &Requester,
+        handle: &Handle,
+        read_claims: impl Fn() -> F,
         session: &SessionId,
         received_at_ms: u64,
         may_wait_for_disk: bool,
     ) -> Result<Option<Renewed>, ServiceError> {
-        let handle = &leader.raft;
         let revoked = self.revoking().pending();
         loop {
             // The count is read before the renewal is tried, so an expiry that settles in between still ends the wait below.
@@ -315,7 +257,7 @@ impl Leases {
             };
             // A follower may have applied more than this node, and shown that to a client.
             let is_current = handle.wait_applied_for(committed, APPLY_TIMEOUT).await;
-            let (claims, revision) = leader.read_owned(requester, session, renewable).await?;
+            let (claims, revision) = read_claims().await?;
 
             // The deadlines lag the state, and may not have the session that was just read.
             self.wait_followed(handle, revision).await?;
@@ -330,7 +272,7 @@ impl Leases {
                         } else {
                             // A client that knows of its grant would take a queued claim for a lost lock.
                             handle.confirm_leadership().await?;
-                            leader.read_owned(requester, session, renewable).await?
+                            read_claims().await?
                         };
                     claims.retain(|claim| !revoked.iter().any(|revoked| revoked.ends(session, claim)));
                     let remaining_ms = self.remaining_ms(session).unwrap_or(0);
@@ -368,46 +310,27 @@ impl Leases {
         Ok(is_queued.then(|| OpenWait { leases: self.clone(), claim: wait.claim.clone() }))
     }
 
-    /// Proposes the expiries that are due, while this node leads. Runs for the life of the node.
-    pub(crate) async fn expire(self, handle: Handle) {
-        // On a former standby, this begins long after the node.
-        *self.inner.next_reading.lock() = Instant::now();
-        tokio::join!(self.watch_clock(), self.propose_expiries(handle));
-    }
-
-    /// Reads the clock on time, whatever an expiry waits for. So only a stall of the process makes a reading late.
-    async fn watch_clock(&self) {
-        loop {
-            tokio::time::sleep_until(next_tick(CHECK_PERIOD)).await;
-            self.read_clock();
-        }
-    }
-
-    async fn propose_expiries(&self, handle: Handle) {
+    /// Proposes the expiries that are due, and the ticks of the replicated clock. A job of the leader.
+    pub(crate) async fn expire(&self, handle: &Handle) {
         let mut last_tick = Instant::now();
         let mut is_forgetting = false;
         loop {
             if !std::mem::take(&mut is_forgetting) {
                 tokio::time::sleep_until(self.next_check()).await;
             }
-            let Some(leader) = handle.status().leading else {
-                last_tick = Instant::now();
-                continue;
-            };
-
-            let due = if handle.is_retired() { None } else { self.due(leader, self.read_clock()) };
+            let Some(leader) = handle.status().leading else { continue };
+            let due = if handle.is_retired() { None } else { self.due(leader, self.now_ms()) };
             if let Some(expire) = due {
                 let postponed = handle.sessions_without_space(&expire.sessions).await;
                 let Some(expire) = self.postpone(expire, &postponed) else { continue };
-                let mut pacer = Pacer::new(&handle);
-                self.propose(&handle, expire).await;
-                pacer.pause_at_most(&handle, EXPIRY_PAUSE_MAX).await;
+                let mut pacer = Pacer::new(handle);
+                self.propose(handle, expire).await;
+                pacer.pause_at_most(handle, EXPIRY_PAUSE_MAX).await;
                 last_tick = Instant::now();
-            } else if last_tick.elapsed() >= TICK_PERIOD || self.needs_tick(&handle) || should_forget(&handle)
-            {
+            } else if last_tick.elapsed() >= TICK_PERIOD || self.needs_tick(handle) || should_forget(handle) {
                 last_tick = Instant::now();
                 match handle.propose(Command::Tick, None).await {
-                    Ok(_) => is_forgetting = should_forget(&handle),
+                    Ok(_) => is_forgetting = should_forget(handle),
                     Err(error) => {
                         tracing::debug!(%error, "failed to propose a clock tick");
                         tokio::time::sleep(REJECTED_PAUSE).await;
@@ -422,35 +345,6 @@ impl Leases {
         let due = self.current().deadlines.next_due();
         let wait = due.map(|due_ms| Duration::from_millis(due_ms.saturating_sub(self.now_ms()).max(1)));
         wait.map_or(tick, |wait| tick.min(Instant::now() + wait.min(CHECK_PERIOD)))
-    }
-
-    /// Returns the time by which deadlines are judged. It first moves them by any stall since the last reading, or sessions
-    /// would expire whose keepalives are still unread because of it.
-    fn read_clock(&self) -> u64 {
-        let mut next_reading = self.inner.next_reading.lock();
-        let now_ms = self.now_ms();
-        let next = next_tick(CHECK_PERIOD);
-        // This is measured last, so that it includes every stall before `now_ms`.
-        let late = std::mem::replace(&mut *next_reading, next).elapsed();
-        self.move_by_stall(late);
-        now_ms
-    }
-
-    fn move_by_stall(&self, late: Duration) {
-        if late > STALL_MIN {
-            let stall_ms = u64::try_from(late.as_millis()).unwrap_or(u64::MAX);
-            let mut current = self.current();
-            if current.leadership.is_some() {
-                current.deadlines.stall(stall_ms);
-                let message =
-                    "leader was stalled; extending all session deadlines by the length of the stall";
-                if late < STALL_WARNING_MIN {
-                    tracing::info!(stall_ms, "{message}");
-                } else {
-                    tracing::warn!(stall_ms, "{message}");
-                }
-            }
-        }
     }
 
     /// Returns the expiry to propose: the pending one, or else one for the deadlines that have passed.
@@ -488,7 +382,24 @@ impl Leases {
         left
     }
 
+    /// Counts the outcome of the pending expiry as unknown until an attempt says otherwise, because the job can be dropped while it
+    /// waits. Returns whether that of an earlier attempt is unknown too.
+    fn begin_attempt(&self) -> bool {
+        self.current()
+            .pending
+            .as_mut()
+            .is_some_and(|pending| std::mem::replace(&mut pending.is_unknown, true))
+    }
+
+    /// An attempt will certainly never be applied. That says nothing of an earlier one.
+    fn rejected(&self, expire: &Expire, was_unknown: bool) {
+        if !was_unknown && !seeded_bugs::active(SeededBug::ExpiryWithoutLeaderCheck) {
+            self.settled(expire);
+        }
+    }
+
     async fn propose(&self, handle: &Handle, expire: Expire) {
+        let was_unknown = self.begin_attempt();
         match handle.propose(Command::Expire(expire.clone()), None).await {
             Ok(applied) => {
                 if let Ok(ended) = &applied.outcome {
@@ -498,8 +409,6 @@ impl Leases {
                 // keepalive could be acknowledged for a session that has ended.
                 if self.wait_followed(handle, applied.revision).await.is_ok() {
                     self.settled(&expire);
-                } else {
-                    self.outcome_unknown();
                 }
             }
             Err(
@@ -513,7 +422,7 @@ impl Leases {
                 | ProposeError::TooLarge { .. }),
             ) => {
                 tracing::debug!(%error, "expiry proposal rejected");
-                self.rejected(&expire);
+                self.rejected(&expire, was_unknown);
                 tokio::time::sleep(REJECTED_PAUSE).await;
             }
             Err(ProposeError::Unknown { .. }) if seeded_bugs::active(SeededBug::ExpiryOutcomeForgotten) => {
@@ -521,23 +430,7 @@ impl Leases {
             }
             Err(ProposeError::Unknown { reason }) => {
                 tracing::debug!(reason, "outcome of expiry proposal is unknown");
-                self.outcome_unknown();
             }
-        }
-    }
-
-    /// Records that the outcome of an attempt is unknown. A new leadership starts without a pending expiry.
-    fn outcome_unknown(&self) {
-        if let Some(pending) = &mut self.current().pending {
-            pending.is_unknown = true;
-        }
-    }
-
-    /// An attempt will certainly never be applied. That says nothing of an earlier one.
-    fn rejected(&self, expire: &Expire) {
-        let is_unknown = self.current().pending.as_ref().is_some_and(|pending| pending.is_unknown);
-        if !is_unknown && !seeded_bugs::active(SeededBug::ExpiryWithoutLeaderCheck) {
-            self.settled(expire);
         }
     }
 
@@ -617,11 +510,15 @@ mod tests {
     use holdfast_core::domain::{Change, Event};
     use holdfast_core::{LeaderId, NodeId, Revision, SessionId, Term};
 
-    use super::{Leases, SHARED_RENEWALS_MAX};
+    use super::{Arc, AwakeClock, Instant, Leases, SHARED_RENEWALS_MAX};
+
+    fn leases() -> Leases {
+        Leases::new(Arc::new(AwakeClock::new(Instant::now())))
+    }
 
     #[tokio::test]
     async fn shared_renewals_beyond_the_limit_wait_for_capacity_or_time_out() {
-        let leases = Leases::default();
+        let leases = leases();
         let most = leases.admit_shared(SHARED_RENEWALS_MAX - 1).await.unwrap();
         assert!(leases.admit_shared(2).await.is_none());
         assert!(leases.admit_shared(1).await.is_some(), "a request that timed out keeps nothing");
@@ -631,22 +528,23 @@ mod tests {
 
     #[test]
     fn a_late_reading_of_the_clock_moves_the_deadlines_first() {
-        let leases = Leases::default();
+        let leases = Leases::new(Arc::new(AwakeClock::new(Instant::now() - Duration::from_secs(600))));
         let leader = LeaderId { term: Term(1), node: NodeId::new(1).unwrap() };
-        leases.current().leadership = Some(leader);
-        let revision = Revision::new(2);
         let change = Change::SessionCreated { id: SessionId::new("a").unwrap(), ttl_ms: 0, made_by: None };
-        leases.on_events(&[Event { revision, change }], revision);
+        // The session is from before the pause, so this must not read the clock.
+        let mut current = leases.inner.current.lock();
+        current.leadership = Some(leader);
+        current.deadlines.on_event(&Event { revision: Revision::new(2), change }, 0);
+        drop(current);
 
-        *leases.inner.next_reading.lock() -= Duration::from_secs(600);
-        let now_ms = leases.read_clock();
+        let now_ms = leases.now_ms();
         assert_eq!(leases.due(leader, now_ms), None);
         assert!(leases.due(leader, now_ms + 601_000).is_some());
     }
 
     #[test]
     fn an_expiry_with_an_unknown_outcome_is_proposed_again_until_a_later_entry_settles_it() {
-        let leases = Leases::default();
+        let leases = leases();
         let leader = LeaderId { term: Term(1), node: NodeId::new(1).unwrap() };
         leases.current().leadership = Some(leader);
         let id = SessionId::new("a").unwrap();
@@ -657,13 +555,14 @@ mod tests {
         let renew = || leases.current().deadlines.renew(&id, 0);
 
         let expire = leases.due(leader, leases.now_ms()).unwrap();
-        leases.rejected(&expire);
+        leases.rejected(&expire, leases.begin_attempt());
         assert_eq!(renew(), Renewal::Renewed { ttl_ms: 0 }, "no expiry is pending");
 
         assert_eq!(leases.due(leader, leases.now_ms()).as_ref(), Some(&expire));
-        leases.outcome_unknown();
+        // Its job is dropped, or its outcome is unknown.
+        leases.begin_attempt();
         assert_eq!(leases.due(leader, leases.now_ms()).as_ref(), Some(&expire));
-        leases.rejected(&expire);
+        leases.rejected(&expire, leases.begin_attempt());
         assert_eq!(renew(), Renewal::Expiring, "the first attempt may still be applied");
 
         assert_eq!(leases.due(leader, leases.now_ms()).as_ref(), Some(&expire));

@@ -3,6 +3,7 @@
 //! [`Node`] starts and stops it. Front ends call its [`Service`](service::Service), and depend on no crate below this one.
 
 mod access_mode;
+mod applied;
 pub mod front_end;
 mod leases;
 pub mod metrics;
@@ -11,7 +12,6 @@ mod ports;
 mod ready;
 mod revoking;
 pub mod service;
-mod serving;
 mod tasks;
 mod waits;
 mod warnings;

@@ -36,6 +36,7 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
+use crate::applied::Subscribers;
 use crate::leases::Leases;
 use crate::metrics::{ActivityMetrics, Metrics};
 use crate::ports::{MemberListeners, MemberPorts};
@@ -137,13 +138,12 @@ impl Node {
         let served = Arc::clone(&data);
         blocking_step(&config, move |config| crate::access_mode::record(config, &served)).await?;
         let (control, drain) = drain();
-        control.publish(crate::serving::state_of(&handle, false));
-        loops.spawn(crate::serving::publish(handle.clone(), config.raft.election_ms_max, control.clone()));
+        loops.spawn(handle.monitor_liveness(control.clone()));
         let (ports, awaited) = MemberPorts::new();
         if let Some(listeners) = listeners {
             ports.open(listeners);
         }
-        let leases = Leases::default();
+        let leases = Leases::new(handle.awake_clock());
         let waits = Waits::default();
         // The feed begins after the applied revision. Watches read earlier changes from the state.
         let feed = Feed::new(handle.applied().revision);
@@ -231,7 +231,7 @@ impl Node {
                 drop(peer::serve(listener, calls, peer_metrics, link_keys, tls, stop).await);
             }
         });
-        loops.spawn(leases.follow(handle.clone(), waits, feed, tree_feed, activity, notices));
+        loops.spawn(Subscribers { raft: handle, leases, waits, feed, tree_feed, activity }.follow(notices));
         loops.spawn(async { drop(watcher.await) });
         loops.spawn(async { drop(read_index_task.await) });
         crate::tasks::start(&service, &mut loops);

@@ -1,7 +1,5 @@
 //! The readiness of a node: whether it should get requests, and the phase that its status shows.
 
-use std::time::Duration;
-
 use holdfast_api::cluster::Phase;
 use holdfast_core::NodeId;
 use holdfast_raft::{Handle, HealthProblem, Role, Status};
@@ -10,19 +8,13 @@ use holdfast_runtime::drain::Drain;
 /// A follower that lacks more entries than this is not caught up.
 const LAG_MAX: u64 = 1_000;
 
-/// Returns how long a quorum may be silent to its leader, and a leader to its followers, before contact counts as lost. It
-/// is two leases, because a normal election can take one.
-pub(crate) const fn silence_max(election_ms_max: u64) -> Duration {
-    Duration::from_millis(2 * election_ms_max)
-}
-
 /// The facts that decide a node's readiness.
 pub(crate) struct Readiness<'a> {
     status: &'a Status,
     /// Whether its state was proved wrong.
     is_withdrawn: bool,
-    leader_silence: Option<Duration>,
-    silence_max: Duration,
+    /// The leader, if it is this node or is in contact with it.
+    pub(crate) leader: Option<NodeId>,
     has_lost_quorum: bool,
     is_removed: bool,
     stall: Option<HealthProblem>,
@@ -31,13 +23,12 @@ pub(crate) struct Readiness<'a> {
 }
 
 impl<'a> Readiness<'a> {
-    /// Collects them at one moment; `election_ms_max` is the lease of a leader.
-    pub(crate) fn new(handle: &Handle, status: &'a Status, election_ms_max: u64) -> Self {
+    /// Collects them at one moment.
+    pub(crate) fn new(handle: &Handle, status: &'a Status) -> Self {
         Self {
             status,
             is_withdrawn: handle.is_withdrawn(),
-            leader_silence: handle.leader_silence(),
-            silence_max: silence_max(election_ms_max),
+            leader: handle.leader_in_contact(status),
             has_lost_quorum: handle.has_lost_quorum(),
             is_removed: handle.is_removed(),
             stall: handle.stall(),
@@ -67,7 +58,7 @@ impl<'a> Readiness<'a> {
         if self.is_withdrawn {
             return Phase::Synchronizing;
         }
-        match (status.role, self.leader()) {
+        match (status.role, self.leader) {
             (Role::Leader, _) if status.leading.is_none() => Phase::Synchronizing,
             (Role::Leader, _) if self.has_lost_quorum => Phase::NoQuorum,
             (Role::Leader, _) | (Role::Follower | Role::Learner, Some(_)) if self.stall.is_some() => {
@@ -78,12 +69,6 @@ impl<'a> Readiness<'a> {
             (Role::Follower | Role::Learner, Some(_)) => Phase::Serving,
             (Role::Follower | Role::Learner | Role::Candidate | Role::Idle, _) => Phase::Electing,
         }
-    }
-
-    /// Returns the leader, if it is this node or is in contact with it. Raft remembers a dead leader until it knows another.
-    pub(crate) fn leader(&self) -> Option<NodeId> {
-        let heard = self.leader_silence.is_some_and(|silence| silence <= self.silence_max);
-        self.status.leader.filter(|leader| *leader == self.status.node || heard)
     }
 
     fn lag(&self) -> u64 {
@@ -132,7 +117,6 @@ impl<'a> Readiness<'a> {
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeMap;
-    use std::time::Duration;
 
     use holdfast_api::cluster::Phase;
     use holdfast_core::{LeaderId, Member, NodeId, Term};
@@ -151,13 +135,10 @@ mod tests {
     }
 
     fn phase(status: &Status, has_lost_quorum: bool) -> Phase {
-        let heard = Some(Duration::ZERO);
-        let silence_max = Duration::from_secs(1);
         Readiness {
             status,
             is_withdrawn: false,
-            leader_silence: heard,
-            silence_max,
+            leader: status.leader,
             has_lost_quorum,
             is_removed: false,
             stall: None,

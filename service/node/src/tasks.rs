@@ -11,7 +11,6 @@ use holdfast_restore::new_history_id;
 use holdfast_succession::forget_old_leases;
 use tokio::task::JoinSet;
 
-use crate::ready::silence_max;
 use crate::service::Service;
 
 /// The pause between two attempts to initialize a store.
@@ -75,22 +74,16 @@ fn start_on_member(mut spawn: Spawner<'_>) {
     spawn.always(Service::outwait_old_members);
     spawn.always(|node| async move { node.rivals.retire_predecessors().await });
     spawn.always(|node| async move { node.standby.follow_successor().await });
-    spawn.always(|node| node.raft.clone().watch_quorum(silence_max(node.config.raft.election_ms_max)));
-    spawn.always(|node| node.raft.clone().check_quorum());
-    spawn.always(|node| node.raft.clone().replace_silent_leaders());
-    spawn.always(|node| node.raft.clone().monitor_health());
-    spawn.always(|node| {
-        node.raft.clone().detect_removal(node.peers.clone(), silence_max(node.config.raft.election_ms_max))
-    });
-    spawn.always(|node| node.leases.clone().expire(node.raft.clone()));
     spawn.always(|node| node.raft.clone().finish_joint_changes());
     spawn.always(|node| forget_removed(node.raft.clone(), node.peers.clone()));
     spawn.always(|node| node.raft.clone().follow_addresses(node.config.member()));
     spawn.always(|node| node.raft.clone().run_consistency_check(node.peers.clone()));
-    spawn.always(|node| node.raft.clone().avoid_leading_while_withdrawn(node.config.raft.election_ms_max));
+    spawn.always(|node| node.raft.clone().avoid_leading_while_withdrawn());
 
     spawn.while_leading(initialize_store);
     spawn.while_leading(|node| async move { node.raft.rise_to_floor().await });
+    spawn.while_leading(|node| async move { node.raft.transfer_on_bad_disk().await });
+    spawn.while_leading(|node| async move { node.leases.expire(&node.raft).await });
     spawn.while_leading(|node| async move { node.waits.close_expired().await });
     spawn.while_leading(Service::withdraw_unconfirmed);
     spawn.while_leading(Service::compact_periodically);

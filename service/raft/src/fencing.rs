@@ -58,8 +58,8 @@ impl Times {
 }
 
 impl Handle {
-    /// Records that the cluster has a leader with a quorum. A pause of `outage_min` between two calls is an outage.
-    pub fn note_service(&self, outage_min: Duration) {
+    /// Records that the cluster has a leader with a quorum. A gap of the contact timeout between two calls is an outage.
+    pub(crate) fn note_service(&self) {
         let now = Instant::now();
         // Only the state of a leader is sure to be complete.
         let follows = self.status().leading.is_none();
@@ -69,7 +69,7 @@ impl Handle {
         if (may_have_standbys || times.was_down) && times.in_service_until.is_none_or(|until| until < now) {
             times.window_end = Some(now + WINDOW);
         }
-        times.in_service_until = Some(now + outage_min);
+        times.in_service_until = Some(now + self.contact_timeout());
         if follows || times.reached_at.is_none() {
             times.reached_at = Some(now);
         }

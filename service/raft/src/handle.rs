@@ -30,7 +30,6 @@ use crate::fencing::FencingWindow;
 use crate::health::Health;
 use crate::health::consistency::ConsistencyCheck;
 use crate::health::fast_failover::SuspendedLease;
-use crate::health::leader_contact::LeaderContact;
 use crate::membership::level::{LevelUnsupported, Levels, level_of};
 use crate::replication::commit_notice::UrgentCommits;
 use crate::replication::log_store::LogStore;
@@ -250,13 +249,6 @@ pub(super) struct Inner {
     clock: Mutex<Option<ClockBase>>,
     pub(super) proposer: Arc<Proposer>,
     read_index: ReadIndexBatcher<ConfirmedReadIndex>,
-    /// Whether this node leads without a quorum; maintained by `quorum`.
-    pub(super) quorum_lost: watch::Sender<bool>,
-    /// Whether appends and heartbeats are held back; maintained by `check_quorum`.
-    pub(super) is_quiet: watch::Sender<bool>,
-    /// Whether this node was removed from its cluster; maintained by `removal`.
-    pub(super) removed: watch::Sender<bool>,
-    pub(super) leader_contact: LeaderContact,
     /// Maintained by `commit_notice`.
     pub(super) urgent_commit: watch::Sender<UrgentCommits>,
     pub(super) counters: Arc<RaftCounters>,
@@ -282,9 +274,7 @@ pub(super) struct HandleParts {
     pub(super) releases_changed: watch::Receiver<()>,
     pub(super) policy: watch::Receiver<Arc<Policy>>,
     pub(super) read_index: ReadIndexBatcher<ConfirmedReadIndex>,
-    pub(super) quorum_lost: watch::Sender<bool>,
-    pub(super) is_quiet: watch::Sender<bool>,
-    pub(super) leader_contact: LeaderContact,
+    pub(super) health: Health,
     pub(super) urgent_commit: watch::Sender<UrgentCommits>,
 }
 
@@ -316,9 +306,7 @@ impl Handle {
             releases_changed,
             policy,
             read_index,
-            quorum_lost,
-            is_quiet,
-            leader_contact,
+            health,
             urgent_commit,
         } = parts;
         let in_flight = Semaphore::new(IN_FLIGHT_MAX);
@@ -334,7 +322,7 @@ impl Handle {
                 state,
                 disks: DiskState::default(),
                 encryption: Encryption::default(),
-                health: Health::default(),
+                health,
                 retirements: PendingRetirements::default(),
                 fencing: FencingWindow::default(),
                 is_standby,
@@ -352,10 +340,6 @@ impl Handle {
                 clock: Mutex::default(),
                 proposer: Arc::default(),
                 read_index,
-                quorum_lost,
-                is_quiet,
-                removed: watch::Sender::default(),
-                leader_contact,
                 urgent_commit,
                 counters,
                 consistency,

@@ -25,7 +25,7 @@ use crate::counters::RaftCounters;
 use crate::handle::{Handle, HandleParts, confirm};
 use crate::health::consistency::ConsistencyCheck;
 use crate::health::hash_tracker::HashTracker;
-use crate::health::leader_contact::LeaderContact;
+use crate::health::{Health, Liveness};
 use crate::membership::level::{Levels, supported_level};
 use crate::membership::log_id_text;
 use crate::replication::commit_notice::UrgentCommits;
@@ -133,7 +133,7 @@ fn consensus_config(settings: &RaftConfig, node: holdfast_core::NodeId) -> Confi
         replication_lag_threshold: settings.keep_entries.max(1_000),
         max_payload_entries: PAYLOAD_ENTRIES,
         enable_pre_vote: Some(true),
-        // `check_quorum` takes its place.
+        // `health::quorum` takes its place.
         quorum_loss_probe_interval: None,
         // A restarted leader starts as a follower, because its lease state is lost.
         enable_leader_restore: Some(false),
@@ -205,13 +205,13 @@ pub async fn start(
         log.save_vote(voted.insert(Vote::new(leader.term.0, leader.node))).await.map_err(StartError::Load)?;
     }
     let (urgent_commit, urgent_commit_watch) = watch::channel(UrgentCommits::default());
-    let is_quiet = watch::Sender::new(false);
+    let liveness = watch::Sender::<Liveness>::default();
     let network = ConnectionFactory::new(
         pool.clone(),
         node,
         catch_up_tracker,
         urgent_commit_watch,
-        is_quiet.subscribe(),
+        liveness.subscribe(),
     );
     let starting = HoldfastRaft::new(node, Arc::new(config), network, log.clone(), state_machine);
     let raft = discard_notices_during(Box::pin(starting), &mut notice_receiver).await.map_err(|error| {
@@ -250,12 +250,12 @@ pub async fn start(
     });
     let (read_index, requests) = ReadIndexBatcher::new();
     let confirming = raft.clone();
-    let (quorum_lost, quorum_lost_watch) = watch::channel(false);
+    let found = liveness.subscribe();
     let read_index_task = tokio::spawn(read_index::run(requests, async move || {
-        let mut quorum_lost_watch = quorum_lost_watch.clone();
+        let mut found = found.clone();
         tokio::select! {
             confirmed = confirm(&confirming) => confirmed,
-            () = async { drop(quorum_lost_watch.wait_for(|quorum_lost| *quorum_lost).await) } => Err(ReadError::NoQuorum),
+            () = async { drop(found.wait_for(|found| found.has_lost_quorum).await) } => Err(ReadError::NoQuorum),
         }
     }));
     let handle = Handle::new(HandleParts {
@@ -275,9 +275,7 @@ pub async fn start(
         policy: policy_watch,
         releases_changed: releases_watch,
         read_index,
-        quorum_lost,
-        is_quiet,
-        leader_contact: LeaderContact::new(settings),
+        health: Health::new(settings, liveness),
         urgent_commit,
     });
     Ok(StartedRaft { handle, notices: notice_receiver, snapshots, watcher, read_index_task })

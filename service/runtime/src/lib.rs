@@ -3,6 +3,7 @@
 //!
 //! Of the project's crates it depends only on `holdfast-text`, for reading text files.
 
+pub mod awake;
 pub mod batch_window;
 pub mod document;
 pub mod drain;

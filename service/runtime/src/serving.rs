@@ -1,9 +1,10 @@
 //! The serving state of a node, and the one table of what each state admits. Every route, port and probe asks it.
 
 /// The state that decides what a node serves. If several apply, it has the last of them.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Serving {
     /// It is a member of an active cluster, or waits to become one.
+    #[default]
     Member,
     /// It follows another cluster, and serves only its own state.
     Standby,

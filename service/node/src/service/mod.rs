@@ -266,7 +266,7 @@ impl Service {
     }
 
     fn readiness<'a>(&self, status: &'a Status) -> Readiness<'a> {
-        Readiness::new(&self.raft, status, self.config.raft.election_ms_max)
+        Readiness::new(&self.raft, status)
     }
 
     /// Attaches this node's revision to a result.

@@ -232,7 +232,8 @@ impl Service {
     /// moment after the first message from a leader.
     fn sends_clients_away(&self) -> bool {
         let status = self.raft.status();
-        let hears_leader = || self.readiness(&status).leader().is_some_and(|leader| leader != self.node_id);
+        let hears_leader =
+            || self.raft.leader_in_contact(&status).is_some_and(|leader| leader != self.node_id);
         let state = self.drain.serving();
         // No election gives a leader to a node that waits to be added.
         let expects_leader =
@@ -326,7 +327,7 @@ impl Service {
         self.check_is_member()?;
         let is_other_member =
             |node: &NodeId| *node != self.node_id && status.membership.members.contains_key(node);
-        if let Some(leader) = self.readiness(status).leader().filter(is_other_member) {
+        if let Some(leader) = self.raft.leader_in_contact(status).filter(is_other_member) {
             return Ok((leader, None));
         }
         let named = self.gossip_snapshot().leader.filter(|leader| status.term <= leader.term.0);

@@ -51,7 +51,39 @@ impl StateAt<'_> {
     }
 }
 
+/// Returns the claims of a live session that the requester may renew, and their revision.
+fn renewable(
+    leader: &Service,
+    requester: &Requester,
+    session: &SessionId,
+) -> Result<(Vec<ClaimView>, Revision)> {
+    leader.raft.read(|view| {
+        if requester.is_enforced
+            && let Err(denial) = view.check_renewal(&leader.raft.policy(), requester, session)?
+        {
+            return Ok(Err(denial.into()));
+        }
+        Ok(match view.session(session)? {
+            Some(SessionState::Live(_)) => Ok((view.session_claims(session)?, view.meta()?.revision)),
+            Some(SessionState::Ended { reason, .. }) => Err(Rejection::SessionExpired { reason }.into()),
+            None => Err(Rejection::SessionNotFound.into()),
+        })
+    })?
+}
+
 impl Service {
+    /// On the leader, renews a session. See [`Leases::keepalive`](crate::leases::Leases::keepalive).
+    pub(super) async fn renew_here(
+        &self,
+        requester: &Requester,
+        session: &SessionId,
+        received_at_ms: u64,
+        may_wait_for_disk: bool,
+    ) -> Result<Option<Renewed>> {
+        let read_claims = || self.read_owned(requester, session, renewable);
+        self.leases.keepalive(&self.raft, read_claims, session, received_at_ms, may_wait_for_disk).await
+    }
+
     /// Reads what a session owns: on a blocking thread if that is much, but without waiting for the scans of its account.
     pub(crate) async fn read_owned<T: Send + 'static>(
         &self,
@@ -213,7 +245,7 @@ impl Operation for CreateSession {
         let mut existing = None;
         if !created {
             // A client counts its lease from when it sent the request, even a repeated one.
-            leader.leases.keepalive(leader, requester, &id, received_at_ms, true).await?;
+            leader.renew_here(requester, &id, received_at_ms, true).await?;
             let read = leader.read_owned(requester, &id, |leader, _, id| {
                 leader.read_state(None, |state| match state.view.session(id)? {
                     Some(SessionState::Live(session)) => state.session_info(session).map(Some),
@@ -249,7 +281,7 @@ impl Operation for Keepalive {
     async fn execute(&self, leader: &Service, requester: &Requester) -> Result<Option<Renewed>> {
         // The TTL counts from the receipt at the leader, which is no earlier than when the client sent the request.
         let received_at_ms = leader.received_at_ms();
-        leader.leases.keepalive(leader, requester, &self.id, received_at_ms, self.may_wait_for_disk).await
+        leader.renew_here(requester, &self.id, received_at_ms, self.may_wait_for_disk).await
     }
 }
 

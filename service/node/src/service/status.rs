@@ -94,7 +94,7 @@ impl Service {
             cluster_id: self.data.cluster_id(),
             node_id: api_id(self.node_id),
             name: config.name.clone(),
-            leader: readiness.leader().map(api_id),
+            leader: readiness.leader.map(api_id),
             term: status.term,
             phase: readiness.phase(),
             revision: applied.revision.as_u64(),

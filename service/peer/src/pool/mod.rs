@@ -239,6 +239,11 @@ impl PeerPool {
         self.shared.removed.cancelled().await;
     }
 
+    /// Returns whether [`Self::removed`] has resolved.
+    pub fn is_removed(&self) -> bool {
+        self.shared.removed.is_cancelled()
+    }
+
     /// Returns whether the peer's host refuses connections to its port, which means that the peer's
     /// process is not running.
     pub async fn is_refused_by(&self, id: NodeId, address: &str) -> bool {

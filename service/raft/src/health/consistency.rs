@@ -38,7 +38,7 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 const STEP_DOWN_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// A withdrawn node campaigns after this many leases without a leader. It may be the only node with the complete log,
 /// and must then lead until it has replicated that log.
-const LEADERLESS_LEASES: u64 = 5;
+const LEADERLESS_LEASES: u32 = 5;
 
 /// The results of the consistency check for all members, including this node.
 pub(crate) struct ConsistencyCheck {
@@ -160,7 +160,7 @@ impl Handle {
 
     /// Whether this node may campaign before its election timeout.
     pub(crate) fn may_lead(&self) -> bool {
-        self.may_campaign() && !self.inner.health.is_slow()
+        self.may_campaign() && !self.liveness().is_slow
     }
 
     /// Returns `members` with the inconsistent ones marked as not live, which excludes them as successors.
@@ -172,8 +172,8 @@ impl Handle {
     }
 
     /// Keeps this node from leading while it is out of service. Runs for the life of the node.
-    pub async fn avoid_leading_while_withdrawn(self, election_ms_max: u64) {
-        let leaderless_max = Duration::from_millis(LEADERLESS_LEASES * election_ms_max);
+    pub async fn avoid_leading_while_withdrawn(self) {
+        let leaderless_max = LEADERLESS_LEASES * self.inner.health.timeouts.lease;
         let mut withdrawn = self.watch_withdrawn();
         while withdrawn.wait_for(|withdrawn| *withdrawn).await.is_ok() {
             self.raft.runtime_config().elect(false);

@@ -55,9 +55,9 @@ impl Handle {
     /// Rejects a vote or pre-vote while a leader whose lease was suspended is sending heartbeats, unless it is unfit.
     pub(crate) fn reject_under_lease(&self, request: &VoteRequest) -> Option<VoteResponse> {
         let (vote, renewed) = (*self.inner.suspended_lease.lock())?;
-        let lease = Duration::from_millis(self.raft.config().election_timeout_max);
-        let is_valid = renewed?.elapsed() < lease && self.raft.metrics().borrow_watched().vote == vote;
-        let is_unfit = self.inner.health.is_replacing(vote.leader_id.node_id);
+        let is_valid = renewed?.elapsed() < self.inner.health.timeouts.lease
+            && self.raft.metrics().borrow_watched().vote == vote;
+        let is_unfit = self.liveness().unfit_leader == Some(vote.leader_id.node_id);
         (is_valid && !is_unfit && request.leadership_transfer_from.is_none())
             .then(|| VoteResponse::new(vote, None, false))
     }

@@ -7,19 +7,20 @@
 use std::time::Duration;
 
 use holdfast_core::NodeId;
+use holdfast_runtime::serving::Serving;
 use openraft::async_runtime::watch::WatchReceiver;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::types::Vote;
-use crate::{Handle, RaftConfig};
+use crate::{Handle, Status};
 
 /// How long the full timeout applies after a long gap.
 const IRREGULAR_PERIOD: Duration = Duration::from_secs(30);
 
 /// The appends and heartbeats that this node has received.
 #[derive(Debug)]
-pub(crate) struct LeaderContact {
+pub(super) struct LeaderContact {
     timeout: Duration,
     history: Mutex<ContactHistory>,
 }
@@ -32,9 +33,18 @@ struct ContactHistory {
     last_gap: Option<Instant>,
 }
 
+/// The last message from a leader.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Contact {
+    pub(super) leader: NodeId,
+    /// The real time since then.
+    pub(super) silence: Duration,
+    /// Whether the messages before it had no long gap.
+    pub(super) is_regular: bool,
+}
+
 impl LeaderContact {
-    pub(crate) fn new(config: &RaftConfig) -> Self {
-        let timeout = Duration::from_millis(config.election_ms_min + config.election_ms_max) / 2;
+    pub(super) fn new(timeout: Duration) -> Self {
         Self { timeout, history: Mutex::default() }
     }
 
@@ -50,51 +60,40 @@ impl LeaderContact {
         }
     }
 
-    /// Returns the leader and the time from which it counts as silent, if its messages are regular.
-    fn deadline(&self) -> Option<(NodeId, Instant)> {
+    pub(super) fn last(&self, now: Instant) -> Option<Contact> {
         let ContactHistory { last, last_gap } = *self.history.lock();
         let (leadership, at) = last?;
         let is_regular = last_gap.is_none_or(|gap| gap + IRREGULAR_PERIOD < at);
-        is_regular.then_some((leadership.leader_id.node_id, at + self.timeout))
+        Some(Contact { leader: leadership.leader_id.node_id, silence: now - at, is_regular })
     }
 }
 
 impl Handle {
     /// Records an append or heartbeat from a leader.
     pub(crate) fn record_leader_contact(&self, leadership: Vote) {
-        self.inner
+        let health = &self.inner.health;
+        health
             .leader_contact
             .record(leadership, Instant::now(), || self.raft.metrics().borrow_watched().vote);
+        // A heartbeat need not change the status, and clients must not be turned away until the next tick.
+        if self.liveness().serving == Serving::Isolated {
+            health.changed.notify_one();
+        }
     }
 
     /// Returns the time since the last contact from a leader. [`Status::leader`](crate::Status::leader) does not show this:
     /// openraft reports a dead leader until it learns of another.
     pub fn leader_silence(&self) -> Option<Duration> {
-        self.inner.leader_contact.history.lock().last.map(|(_, at)| at.elapsed())
+        self.inner.health.leader_contact.last(Instant::now()).map(|contact| contact.silence)
     }
 
-    /// Starts a fast failover each time that the leader goes silent. Runs for the life of the node.
-    pub async fn replace_silent_leaders(self) {
-        // openraft renews the lease of the last leader at a restart, also if that one has exited meanwhile.
-        self.replace_exited_leader().await;
-        let contact = &self.inner.leader_contact;
-        let mut handled = None;
-        loop {
-            let deadline = contact.deadline();
-            let Some((leader, due)) = deadline.filter(|_| deadline != handled) else {
-                tokio::time::sleep(contact.timeout / 2).await;
-                continue;
-            };
-            tokio::time::sleep_until(due).await;
-            if contact.timeout / 8 < due.elapsed() {
-                // This process was stalled, and has yet to read its connections.
-                tokio::time::sleep(contact.timeout / 2).await;
-            }
-            if contact.deadline() == deadline {
-                handled = deadline;
-                self.start_fast_failover(leader, "leader is silent").await;
-            }
-        }
+    /// Returns the leader of a status, if that is this node or is in contact with it.
+    ///
+    /// It counts real time, and is no finding of the monitor: a write that a thawed node sent to a dead leader would have an
+    /// unknown outcome.
+    pub fn leader_in_contact(&self, status: &Status) -> Option<NodeId> {
+        let is_heard = || self.leader_silence().is_some_and(|silence| silence <= self.contact_timeout());
+        status.leader.filter(|leader| *leader == status.node || is_heard())
     }
 }
 
@@ -119,7 +118,7 @@ mod tests {
             now += Duration::from_millis(gap_ms);
             contact.record(vote(term), now, || vote(own_term.max(term)));
         }
-        contact.deadline().map(|(_, due)| due - now)
+        contact.last(now).filter(|last| last.is_regular).map(|last| TIMEOUT - last.silence)
     }
 
     #[test]

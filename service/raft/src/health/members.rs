@@ -9,13 +9,14 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use bytes::{BufMut as _, Bytes};
 use holdfast_core::NodeId;
 use holdfast_peer::{CallChannel, CallError, DialError, NotSent};
+use holdfast_runtime::awake::{AwakeTime, READ_PERIOD};
 use holdfast_storage::record::RecordKind;
 
 use crate::codec::{Encoded, Malformed, PayloadReader, put_text};
 use crate::disk::disk_report_of;
+use crate::health::HealthProblem;
 use crate::health::clock::{ClockComparison, ClockReading, ClockSample};
 use crate::health::verdict::{Condition, Conditions, Impairment};
-use crate::health::{CHECK_PERIOD, HealthProblem};
 use crate::replication::network::decode_response;
 use crate::{DiskReport, Handle, Status};
 
@@ -79,8 +80,8 @@ impl Encoded for HealthReport {
 /// The results of polling one member.
 #[derive(Debug, Default)]
 pub(super) struct PolledMember {
-    /// The time since the last call began.
-    since_poll: Duration,
+    /// The start of the last call.
+    polled_at: Option<AwakeTime>,
     is_polling: bool,
     /// Whether a call is in flight, or the last one failed.
     pub(super) is_response_due: bool,
@@ -110,19 +111,23 @@ impl MemberReports {
         }
     }
 
-    /// Counts one check, and returns the members to poll now with their addresses.
-    pub(super) fn take_due(&mut self, status: &Status, is_member: bool) -> Vec<(NodeId, String)> {
+    /// Returns the members to poll now with their addresses.
+    pub(super) fn take_due(
+        &mut self,
+        now: AwakeTime,
+        status: &Status,
+        is_member: bool,
+    ) -> Vec<(NodeId, String)> {
         let members = &status.membership.members;
         self.0.retain(|node, _| is_member && members.contains_key(node));
         let mut due = Vec::new();
         for (node, member) in members.iter().filter(|(node, _)| is_member && **node != status.node) {
-            // A new member is polled at once, because it counts for no quorum until it has reported.
-            let new = || PolledMember { since_poll: POLL_PERIOD, ..PolledMember::default() };
-            let polled = self.0.entry(*node).or_insert_with(new);
-            polled.since_poll += CHECK_PERIOD;
+            let polled = self.0.entry(*node).or_default();
             let period = if status.leader == Some(*node) { POLL_PERIOD / 2 } else { POLL_PERIOD };
-            if period <= polled.since_poll && !polled.is_polling {
-                polled.since_poll = Duration::ZERO;
+            // A new member is polled at once, because it counts for no quorum until it has reported.
+            let is_due = polled.polled_at.is_none_or(|at| period <= now - at + READ_PERIOD / 2);
+            if is_due && !polled.is_polling {
+                polled.polled_at = Some(now);
                 polled.is_polling = true;
                 polled.is_response_due = true;
                 due.push((*node, member.peer.clone()));
@@ -203,7 +208,7 @@ impl Handle {
     /// Returns this node's report. It waits for neither Raft nor the disk.
     pub(crate) fn health_report(&self) -> HealthReport {
         let health = &self.inner.health;
-        let stall = health.reported_stall.lock().clone().map(|problem| (problem.cause, problem.detail));
+        let stall = self.liveness().reported_stall.clone().map(|problem| (problem.cause, problem.detail));
         HealthReport { clock: health.clock.read(), stall }
     }
 
@@ -214,7 +219,7 @@ impl Handle {
         let peer = pool.latest(node).unwrap_or_else(|| pool.peer(node, &address));
         let sent = health.clock.read();
         let result =
-            peer.call(CallChannel::Append, KIND_HEALTH, Bytes::new(), 2 * self.stall_timeout()).await;
+            peer.call(CallChannel::Append, KIND_HEALTH, Bytes::new(), 2 * health.timeouts.stall).await;
         let received = health.clock.read();
         let disk = if result.is_ok() {
             tokio::join!(disk_report_of(&peer), self.poll_space(node, &peer)).0

@@ -1,68 +1,54 @@
-//! Health as progress, compared between the members.
+//! Whether this node, its leader and the other members are alive and make progress.
 //!
 //! ```text
-//!   own log and state ── progress ──┐             ┌─▶ not ready, watches end
-//!                                   ├─▶ verdict ──┼─▶ followers replace a leader that is stalled or unreachable
-//!   the members' reports ── members ┘             ├─▶ a leader with a slow or full disk transfers leadership
-//!                                                 └─▶ elections wait for slow disks
+//!   status, messages, log ──┐                          ┌─▶ `Liveness`: readiness, routing, quiet, the election timer
+//!   polls of the members ───┼─▶ `driver` ─▶ `monitor` ─┤
+//!   the awake clock ────────┘                          └─▶ actions: ping, probe, campaign
 //! ```
 //!
-//! The followers replace an unfit leader, because the leader may be unable to do anything but send heartbeats. Each acts on
-//! its own observation, and an election needs a quorum of them, so one follower's broken link causes none.
-//!
-//! All waits are counted in checks, not read from a clock. A process that gets little CPU time runs fewer checks, and does
-//! not mistake its own pauses for a stall.
+//! The monitor is pure, and `timeouts` has its thresholds. `quorum`, `progress` and `verdict` are its parts.
 
-pub(crate) mod check_quorum;
+mod bad_disk;
 mod clock;
 pub(crate) mod consistency;
+mod driver;
 pub(crate) mod fast_failover;
 pub(crate) mod hash_tracker;
 pub(crate) mod integrity_scan;
-pub(crate) mod leader_contact;
+mod leader_contact;
 pub(crate) mod leader_regression;
-mod leadership;
 pub(crate) mod log_regression;
 mod members;
+mod monitor;
+#[cfg(test)]
+mod monitor_test;
 mod progress;
-pub(crate) mod quorum;
+mod quorum;
 mod seeded;
+mod timeouts;
 mod verdict;
 
 use std::collections::BTreeSet;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use futures_util::StreamExt as _;
-use futures_util::stream::FuturesUnordered;
 use holdfast_core::NodeId;
-use holdfast_runtime::scheduling::next_tick;
-use holdfast_runtime::seeded_bugs::{SeededBug, active};
-use holdfast_storage::space::Fullness;
-use openraft::async_runtime::watch::WatchReceiver as _;
+use holdfast_runtime::awake::AwakeClock;
+use holdfast_runtime::serving::Serving;
 use parking_lot::Mutex;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
+use tokio::time::Instant;
 
+use self::leader_contact::LeaderContact;
 pub(crate) use self::members::KIND_HEALTH;
 use self::members::{MemberReports, ProcessClock, condition};
-use self::progress::{LogPositions, Progress, Wait, transfer_time};
-use self::verdict::{Condition, FAST_SYNC_MAX, Impairment, Verdict, judge};
-use crate::replication::network::VOTE_TIMEOUT;
-use crate::types::Vote;
-use crate::{Handle, Role, Status};
+pub(crate) use self::monitor::Liveness;
+use self::progress::transfer_time;
+use self::timeouts::Timeouts;
+use self::verdict::{Condition, FAST_SYNC_MAX, Impairment};
+use crate::{Handle, RaftConfig};
 
-/// The interval between two checks.
-const CHECK_PERIOD: Duration = Duration::from_millis(100);
-/// The time without progress that counts as a stall, unless three leader leases are longer.
-const STALL_TIMEOUT_MIN: Duration = Duration::from_millis(2_400);
-/// The interval at which an idle node syncs its log. It has nothing to write then.
-const IDLE_SYNC_PERIOD: Duration = Duration::from_secs(1);
-/// On a slow disk that interval is this many syncs, so that few writes have to wait behind one.
-const IDLE_SYNCS: u32 = 4;
-/// On slow disks, the election timeout is this many syncs: a vote can wait for one sync before its own.
-const ELECTION_SYNCS: u32 = 3;
-/// The interval between the pre-votes of a follower whose leader is unfit.
-const CAMPAIGN_PERIOD: Duration = Duration::from_millis(500);
 /// The size of a jumbo frame.
 const PACKET_BYTES_MAX: usize = 9_000;
 
@@ -78,39 +64,43 @@ pub struct HealthProblem {
     pub detail: String,
 }
 
-/// The results of the checks.
-#[derive(Debug, Default)]
+/// The observations that other tasks leave for the monitor, and its findings.
+#[derive(Debug)]
 pub(super) struct Health {
     /// Until when a large request of this node may hold up its calls to the leader.
-    uploading_until: Mutex<Option<tokio::time::Instant>>,
+    uploading_until: Mutex<Option<Instant>>,
     /// The responses to large forwarded requests. A poll can wait behind many of those.
     forward_responses: AtomicU64,
     /// The highest commit index that a leader has sent.
     leader_commit: AtomicU64,
-    /// Whether this node has waited for its own disk or state machine for half of the stall timeout.
-    is_slow: AtomicBool,
-    /// The stall that this node reports to the others.
-    reported_stall: Mutex<Option<HealthProblem>>,
-    /// The stall that keeps this node from serving.
-    stall: watch::Sender<Option<HealthProblem>>,
-    /// The leader that this node tries to replace.
-    unfit_leader: watch::Sender<Option<NodeId>>,
-    /// Whether the leader has been unreachable for so long that it should have been replaced.
-    lacks_fit_leader: AtomicBool,
-    /// Whether this node's election timeout has passed only because the disks are slow.
-    defers_campaign: AtomicBool,
-    /// The fastest sync of the last seconds, if even that was slow.
-    slow_syncs: Mutex<Option<Duration>>,
-    verdict: Mutex<Verdict>,
+    leader_contact: LeaderContact,
+    /// Asks for a tick ahead of its time.
+    changed: Notify,
+    /// Only the driver sends.
+    liveness: watch::Sender<Liveness>,
+    timeouts: Timeouts,
+    awake_clock: Arc<AwakeClock>,
     members: Mutex<MemberReports>,
     clock: ProcessClock,
 }
 
-fn publish<T: PartialEq>(sender: &watch::Sender<T>, value: T) {
-    sender.send_if_modified(|current| std::mem::replace(current, value) != *current);
-}
-
 impl Health {
+    pub(crate) fn new(config: &RaftConfig, liveness: watch::Sender<Liveness>) -> Self {
+        let timeouts = Timeouts::new(config);
+        Self {
+            uploading_until: Mutex::default(),
+            forward_responses: AtomicU64::new(0),
+            leader_commit: AtomicU64::new(0),
+            leader_contact: LeaderContact::new(timeouts.fast_failover),
+            changed: Notify::new(),
+            liveness,
+            timeouts,
+            awake_clock: Arc::new(AwakeClock::new(Instant::now())),
+            members: Mutex::default(),
+            clock: ProcessClock::default(),
+        }
+    }
+
     /// Records the commit index in a leader's message.
     pub(crate) fn record_leader_commit(&self, index: u64) {
         self.leader_commit.fetch_max(index, Ordering::Relaxed);
@@ -120,17 +110,6 @@ impl Health {
         self.leader_commit.load(Ordering::Relaxed)
     }
 
-    /// Whether this node should not become the leader now.
-    pub(super) fn is_slow(&self) -> bool {
-        self.is_slow.load(Ordering::Relaxed)
-    }
-
-    /// Returns the time that slow disks add to a step of an election.
-    pub(super) fn election_delay(&self) -> Duration {
-        let vote_time = self.verdict.lock().vote_time;
-        if vote_time > FAST_SYNC_MAX { VOTE_TIMEOUT.min(vote_time * ELECTION_SYNCS) } else { Duration::ZERO }
-    }
-
     /// Returns the other members that report a stall of their own, or a full disk.
     pub(super) fn impaired_members(&self) -> BTreeSet<NodeId> {
         let mut members = self.members.lock().conditions();
@@ -138,49 +117,55 @@ impl Health {
             .retain(|_, member| matches!(member.impairment, Some(Impairment::Stalled)) || !member.has_space);
         members.into_keys().collect()
     }
-
-    /// Whether this node tries to replace `leader`.
-    pub(super) fn is_replacing(&self, leader: NodeId) -> bool {
-        *self.unfit_leader.borrow() == Some(leader)
-    }
-}
-
-/// The state that one check leaves to the next.
-#[derive(Default)]
-struct Checks {
-    progress: Progress,
-    /// The time for which this node has been able to take over.
-    fit: Wait<()>,
-    /// The time without a response from the leader, while its heartbeats arrive.
-    leader_unreachable: Wait<(u64, u64)>,
-    /// The time since this node began or finished saving a vote. It can vote several times in one term.
-    vote: Wait<[Option<Vote>; 2]>,
-    /// The leadership at the last check.
-    leadership: (u64, Option<NodeId>),
-    logged: BTreeSet<(NodeId, String)>,
 }
 
 impl Handle {
+    /// Returns the findings of the monitor. Drop the result at once.
+    pub(crate) fn liveness(&self) -> watch::Ref<'_, Liveness> {
+        self.inner.health.liveness.borrow()
+    }
+
+    /// Returns the clock that knows the pauses of this process.
+    pub fn awake_clock(&self) -> Arc<AwakeClock> {
+        Arc::clone(&self.inner.health.awake_clock)
+    }
+
+    /// Returns the silence after which the contact with a leader, a quorum or a member counts as lost.
+    pub fn contact_timeout(&self) -> Duration {
+        self.inner.health.timeouts.contact
+    }
+
+    /// Whether this node leads and no quorum has acknowledged it for longer than an election takes.
+    pub fn has_lost_quorum(&self) -> bool {
+        self.liveness().has_lost_quorum
+    }
+
+    /// Whether this node knows that it was removed from its cluster. It then serves no clients and never campaigns, but the
+    /// process keeps running so that it can report the removal.
+    pub fn is_removed(&self) -> bool {
+        self.liveness().serving == Serving::Removed
+    }
+
     /// Returns the stall that keeps this node from applying the log, if other members would serve its clients better.
     pub fn stall(&self) -> Option<HealthProblem> {
-        self.inner.health.stall.borrow().clone()
+        self.liveness().stall.clone()
     }
 
     /// Waits until this node has a [stall](Handle::stall).
     pub async fn stalled(&self) {
         // The channel cannot close, because this handle has its sender.
-        drop(self.inner.health.stall.subscribe().wait_for(Option::is_some).await);
+        drop(self.inner.health.liveness.subscribe().wait_for(|found| found.stall.is_some()).await);
     }
 
     /// Whether this node's leader is unreachable, and has not been replaced in time.
     pub fn lacks_fit_leader(&self) -> bool {
-        self.inner.health.lacks_fit_leader.load(Ordering::Relaxed)
+        self.liveness().lacks_fit_leader
     }
 
     /// Returns the problems of this node, and those that it knows of the other members.
     pub fn problems(&self) -> Vec<HealthProblem> {
         let health = &self.inner.health;
-        let own = health.reported_stall.lock().clone();
+        let own = self.liveness().reported_stall.clone();
         own.into_iter().chain(health.members.lock().problems()).collect()
     }
 
@@ -188,7 +173,7 @@ impl Handle {
     pub fn is_member_stalled(&self, node: NodeId) -> bool {
         let health = &self.inner.health;
         if node == self.status().node {
-            return health.reported_stall.lock().is_some();
+            return self.liveness().reported_stall.is_some();
         }
         let has_stall = health.members.lock().get(node).is_some_and(|member| member.stall.is_some());
         has_stall || self.is_stuck_for_space(node)
@@ -207,18 +192,13 @@ impl Handle {
         status.membership.voters().len() < 2 * offsets.len() && offsets.iter().all(|offset| *offset == 0)
     }
 
-    /// Checks the progress of this node and of its leader. Runs for the life of the node.
-    pub async fn monitor_health(self) {
-        tokio::join!(self.run_checks(), self.replace_unfit_leaders(), Box::pin(self.transfer_on_bad_disk()));
-    }
-
     /// Describes the slowest disk, if slow disks hold up the writes of a quorum or of the leader.
     pub fn slow_disk(&self) -> Option<String> {
         let health = &self.inner.health;
         let status = self.status();
         let mut members = health.members.lock().conditions();
         members.insert(status.node, condition(None, self.disk_report()));
-        let is_quorum_slow = !health.election_delay().is_zero();
+        let is_quorum_slow = !self.liveness().election_delay.is_zero();
         members.retain(|node, member| {
             member.sync > FAST_SYNC_MAX && (is_quorum_slow || status.leader == Some(*node))
         });
@@ -229,9 +209,7 @@ impl Handle {
 
     /// Whether this node may campaign once its election timeout has passed.
     pub(super) fn may_campaign(&self) -> bool {
-        !self.is_withdrawn()
-            && !self.is_removed()
-            && !self.inner.health.defers_campaign.load(Ordering::Relaxed)
+        !self.is_withdrawn() && !self.is_removed() && !self.liveness().defers_campaign
     }
 
     /// Turns openraft's election timer on or off, after a change of [`Self::may_campaign`].
@@ -246,109 +224,11 @@ impl Handle {
         }
     }
 
-    fn stall_timeout(&self) -> Duration {
-        STALL_TIMEOUT_MIN.max(3 * Duration::from_millis(self.raft.config().election_timeout_max))
-    }
-
-    async fn run_checks(&self) {
-        let mut checks = Checks::default();
-        let mut idle = Wait::default();
-        let stats = self.syncs();
-        let mut syncs = FuturesUnordered::new();
-        let mut polls = FuturesUnordered::new();
-        loop {
-            let due = next_tick(CHECK_PERIOD);
-            loop {
-                tokio::select! {
-                    biased;
-                    // A failed sync stops the node.
-                    Some(_) = syncs.next() => {}
-                    Some(()) = polls.next() => {}
-                    () = tokio::time::sleep_until(due) => break,
-                }
-            }
-            let status = self.status();
-            self.check(&mut checks, &status, !syncs.is_empty());
-            let has_log = status.last_log_index.is_some();
-            let period = (stats.typical() * IDLE_SYNCS).clamp(IDLE_SYNC_PERIOD, VOTE_TIMEOUT);
-            // Only a fast sync brings a stalled node back.
-            let period = if self.stall().is_some() { IDLE_SYNC_PERIOD } else { period };
-            if period <= idle.count(has_log && syncs.is_empty(), stats.syncs()) + CHECK_PERIOD {
-                syncs.push(self.inner.log.wait_synced());
-            }
-            let is_member = status.membership.members.contains_key(&status.node) && !self.is_removed();
-            let members = self.inner.health.members.lock().take_due(&status, is_member);
-            polls.extend(members.into_iter().map(|(node, address)| self.poll_member(node, address)));
-        }
-    }
-
-    fn check(&self, checks: &mut Checks, status: &Status, is_syncing: bool) {
-        let health = &self.inner.health;
-        let timeout = self.stall_timeout();
-        let is_recent = |silence: Option<Duration>| silence.is_some_and(|silence| silence < timeout / 2);
-        let leads = status.role == Role::Leader;
-        let hears_leader = !leads && is_recent(self.leader_silence());
-        let is_member = status.membership.members.contains_key(&status.node);
-        let is_full = Fullness::Spent <= self.inner.data.space().fullness || self.is_log_full();
-        checks.progress.check(&LogPositions {
-            syncs: self.syncs().syncs(),
-            is_syncing,
-            usual_sync: if leads { Duration::ZERO } else { self.syncs().typical() },
-            last: status.last_log_index,
-            flushed: *self.inner.log.flushed().borrow(),
-            committed: status.committed_index,
-            applied: self.applied().index,
-            leader_commit: (hears_leader && is_member).then(|| health.leader_commit()),
-            leads_quorum: leads && is_recent(status.quorum_ack_ms().map(Duration::from_millis)),
-            transfer_time: if leads {
-                transfer_time(self.inner.log.db().sizes().largest_after(status.committed_index))
-            } else {
-                Duration::ZERO
-            },
-            awaits_snapshot: self.incoming_snapshot().is_some(),
-            // A large entry is refused earlier.
-            is_full: is_full || !self.disk_report().has_space,
-        });
-        let is_slow = checks.progress.is_slow(timeout);
-        health.is_slow.store(is_slow, Ordering::Relaxed);
-        *health.reported_stall.lock() =
-            checks.progress.stall(timeout).map(|stall| stall.problem(status.node));
-        let silence = self.time_without_response(checks, status, hears_leader);
-        // A third longer than a stall, which leaves time to connect again after a short outage.
-        let unreachable_for = silence.checked_sub(timeout * 4 / 3);
-        health.lacks_fit_leader.store(Some(timeout) <= unreachable_for, Ordering::Relaxed);
-        let (verdict, leader) = self.verdict(status, unreachable_for.is_some());
-
-        let blocking = checks.progress.blocking_stall(timeout).filter(|_| verdict.leaves_service);
-        publish(&health.stall, blocking.map(|stall| stall.problem(status.node)));
-        // The last report of the leader may date from a stall that this node shared or caused.
-        let is_fit = timeout / 2 <= checks.fit.count(!is_slow && !is_full, ());
-        // A silent leader is replaced anyway, and a full one transfers its leadership.
-        let is_unfit = hears_leader && leader.is_some_and(|leader| leader.impairment.is_some());
-        let replaces = is_unfit && is_fit && verdict.successors.contains(&status.node);
-        publish(&health.unfit_leader, status.leader.filter(|_| replaces));
-        self.note_quorum_space(leads, verdict.quorum_lacks_space);
-        *health.verdict.lock() = verdict;
-
-        // openraft publishes a vote only once it is durable, and its election timer has expired by then.
-        let votes =
-            [self.inner.log.vote().unwrap_or_default(), Some(self.raft.metrics().borrow_watched().vote)];
-        // An election may still be under way, and a leader whose process runs may be waiting for its disk.
-        let waited =
-            leader.and(self.leader_silence()).unwrap_or(Duration::MAX).min(checks.vote.count(true, votes));
-        let defers = !replaces && waited < health.election_delay() && status.membership.voters().len() > 1;
-        let defers = defers || (leads && active(SeededBug::TransferNeverEnds));
-        if health.defers_campaign.swap(defers, Ordering::Relaxed) != defers {
-            self.update_election_timer();
-        }
-        self.log_problems(&mut checks.logged, status);
-    }
-
     /// Notes a request that this node sends to the leader. The responses to later calls follow it, and
     /// other members may share its link.
     pub(crate) fn note_upload(&self, bytes: usize) {
         if !transfer_time(bytes as u64).is_zero() {
-            let until = tokio::time::Instant::now() + crate::handle::PROPOSE_TIMEOUT;
+            let until = Instant::now() + crate::handle::PROPOSE_TIMEOUT;
             *self.inner.health.uploading_until.lock() = Some(until);
         }
     }
@@ -358,89 +238,6 @@ impl Handle {
     pub(crate) fn note_forward_response(&self, bytes: usize) {
         if bytes > PACKET_BYTES_MAX {
             self.inner.health.forward_responses.fetch_add(1, Ordering::Relaxed);
-        }
-    }
-
-    /// Returns the time for which the leader has sent heartbeats, but responded to no call.
-    fn time_without_response(&self, checks: &mut Checks, status: &Status, hears_leader: bool) -> Duration {
-        let mut members = self.inner.health.members.lock();
-        let leadership = (status.term, status.leader);
-        if std::mem::replace(&mut checks.leadership, leadership) != leadership {
-            members.forget_stall(status.leader);
-        }
-        let leader = status.leader.filter(|_| hears_leader).and_then(|leader| members.get(leader));
-        let is_uploading = Some(tokio::time::Instant::now()) < *self.inner.health.uploading_until.lock();
-        let forward_responses = self.inner.health.forward_responses.load(Ordering::Relaxed);
-        checks.leader_unreachable.count(
-            leader.is_some_and(|leader| leader.is_response_due) && !is_uploading,
-            (status.term, leader.map_or(0, |leader| leader.responses) + forward_responses),
-        )
-    }
-
-    /// Returns the verdict on the latest reports, and the condition of the leader unless it is absent.
-    fn verdict(&self, status: &Status, is_leader_unreachable: bool) -> (Verdict, Option<Condition>) {
-        let health = &self.inner.health;
-        let stall = health.reported_stall.lock().clone();
-        let mut own = condition(stall.as_ref().map(|stall| stall.cause.as_str()), self.disk_report());
-        if status.role == Role::Leader {
-            own.impairment = own.impairment.or(health.slow_syncs.lock().map(Impairment::Slow));
-        }
-        let mut members = health.members.lock().conditions();
-        members.insert(status.node, own);
-        if let Some(leader) = status.leader.filter(|_| is_leader_unreachable) {
-            members.insert(
-                leader,
-                Condition {
-                    impairment: Some(Impairment::Unreachable),
-                    sync: Duration::ZERO,
-                    has_space: true,
-                },
-            );
-        }
-        seeded::distort(&mut members, status);
-        let verdict = judge(status.node, status.leader, &status.membership.voter_sets, &members);
-        (verdict, status.leader.and_then(|leader| members.remove(&leader)))
-    }
-
-    fn note_quorum_space(&self, leads: bool, is_full: bool) {
-        if self.set_others_full(leads && is_full) == is_full || !leads {
-            return;
-        }
-        if is_full {
-            tracing::warn!(
-                "too many voters have full disks to form a quorum; rejecting writes that add data"
-            );
-        } else {
-            tracing::info!("a quorum of voters has free disk space again");
-        }
-    }
-
-    /// Logs each problem when it begins and when it ends.
-    fn log_problems(&self, logged: &mut BTreeSet<(NodeId, String)>, status: &Status) {
-        let name = |node| status.membership.members.get(&node).map_or("unknown", |member| &member.name);
-        let mut ended = std::mem::take(logged);
-        for HealthProblem { node, cause, detail } in self.problems() {
-            let key = (node, cause);
-            if !ended.remove(&key) {
-                tracing::warn!(%node, cause = key.1, "member {} {detail}", name(node));
-            }
-            logged.insert(key);
-        }
-        for (node, cause) in ended {
-            tracing::info!(%node, cause, "a problem of member {} is no longer reported", name(node));
-        }
-    }
-
-    async fn replace_unfit_leaders(&self) {
-        let mut unfit = self.inner.health.unfit_leader.subscribe();
-        while let Ok(Some(leader)) = unfit.wait_for(Option::is_some).await.map(|leader| *leader) {
-            tracing::warn!(%leader, "leader is stalled or does not accept calls; trying to replace it");
-            while self.inner.health.is_replacing(leader) {
-                if let Some(vote) = self.suspend_lease(leader).await {
-                    self.campaign_against(vote).await;
-                }
-                tokio::time::sleep(CAMPAIGN_PERIOD).await;
-            }
         }
     }
 }

@@ -5,8 +5,9 @@
 use std::time::Duration;
 
 use holdfast_core::NodeId;
+use holdfast_runtime::awake::AwakeTime;
 
-use crate::health::{CHECK_PERIOD, HealthProblem};
+use crate::health::HealthProblem;
 
 /// The stall timeouts for which one batch may be applied before the node stops serving. Unlike the other stages, apply can
 /// be slow only for lack of CPU time.
@@ -22,22 +23,21 @@ pub(super) const fn transfer_time(bytes: u64) -> Duration {
 /// The time for which something has waited at one position.
 #[derive(Debug, Default)]
 pub(super) struct Wait<P> {
-    position: Option<P>,
+    waiting: Option<(P, AwakeTime)>,
     time: Duration,
 }
 
 impl<P: PartialEq> Wait<P> {
-    /// Counts one check, and returns the time since the first of those that found it waiting at this position.
-    pub(super) fn count(&mut self, is_waiting: bool, position: P) -> Duration {
-        let position = is_waiting.then_some(position);
+    /// Returns the time since the first of the ticks that found it waiting at this position.
+    pub(super) fn measure(&mut self, now: AwakeTime, is_waiting: bool, position: P) -> Duration {
+        self.waiting.take_if(|(before, _)| !is_waiting || *before != position);
         self.time =
-            if is_waiting && self.position == position { self.time + CHECK_PERIOD } else { Duration::ZERO };
-        self.position = position;
+            if is_waiting { now - self.waiting.get_or_insert((position, now)).1 } else { Duration::ZERO };
         self.time
     }
 }
 
-/// The state of a node's log at one check.
+/// The state of a node's log at one tick.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct LogPositions {
     /// The number of completed syncs.
@@ -108,12 +108,16 @@ pub(super) struct Progress {
 }
 
 impl Progress {
-    pub(super) fn check(&mut self, log: &LogPositions) {
-        self.sync.count(log.is_syncing || log.flushed < log.last, log.syncs);
-        self.commit.count(log.leads_quorum && log.committed < log.last, log.committed);
+    pub(super) fn check(&mut self, now: AwakeTime, log: &LogPositions) {
+        self.sync.measure(now, log.is_syncing || log.flushed < log.last, log.syncs);
+        self.commit.measure(now, log.leads_quorum && log.committed < log.last, log.committed);
         let known = log.committed.max(log.applied);
-        self.replication.count(known < log.leader_commit, (known, log.last));
-        self.apply.count(log.applied < log.committed.min(log.flushed) && !log.awaits_snapshot, log.applied);
+        self.replication.measure(now, known < log.leader_commit, (known, log.last));
+        self.apply.measure(
+            now,
+            log.applied < log.committed.min(log.flushed) && !log.awaits_snapshot,
+            log.applied,
+        );
         self.transfer_time = log.transfer_time;
         self.is_full = log.is_full;
         self.usual_sync = log.usual_sync;
@@ -144,10 +148,12 @@ impl Progress {
 
 #[cfg(test)]
 mod tests {
-    use super::{APPLY_TIMEOUTS, CHECK_PERIOD, Duration, LogPositions, Progress, Stall};
+    use holdfast_runtime::awake::{AwakeClock, AwakeTime, READ_PERIOD};
+
+    use super::{APPLY_TIMEOUTS, Duration, LogPositions, Progress, Stall};
 
     const CHECKS: u32 = 24;
-    const TIMEOUT: Duration = CHECK_PERIOD.saturating_mul(CHECKS);
+    const TIMEOUT: Duration = READ_PERIOD.saturating_mul(CHECKS);
 
     /// A log whose stages are all at one index.
     fn idle(index: u64) -> LogPositions {
@@ -169,23 +175,32 @@ mod tests {
         ]
     }
 
-    fn repeat(progress: &mut Progress, log: &LogPositions, checks: u32) {
-        (0..checks).for_each(|_| progress.check(log));
+    /// Checks a log at each tick after `now`.
+    fn repeat(progress: &mut Progress, now: &mut AwakeTime, log: &LogPositions, checks: u32) {
+        for _ in 0..checks {
+            *now = *now + READ_PERIOD;
+            progress.check(*now, log);
+        }
+    }
+
+    fn start() -> AwakeTime {
+        AwakeClock::new(tokio::time::Instant::now()).read().awake
     }
 
     #[test]
     fn a_stage_that_does_not_advance_is_a_stall_until_it_does() {
         for (stall, log) in backlogs(7) {
             let mut progress = Progress::default();
-            repeat(&mut progress, &log, CHECKS);
+            let mut now = start();
+            repeat(&mut progress, &mut now, &log, CHECKS);
             assert_eq!(progress.stall(TIMEOUT), None, "{log:?}");
             assert_eq!(progress.is_slow(TIMEOUT), matches!(stall, Stall::Sync | Stall::Apply), "{log:?}");
-            progress.check(&log);
+            repeat(&mut progress, &mut now, &log, 1);
             assert_eq!(progress.stall(TIMEOUT), Some(stall));
             assert_eq!(progress.blocking_stall(TIMEOUT), Some(stall).filter(|stall| *stall != Stall::Apply));
-            repeat(&mut progress, &log, CHECKS * (APPLY_TIMEOUTS - 1));
+            repeat(&mut progress, &mut now, &log, CHECKS * (APPLY_TIMEOUTS - 1));
             assert_eq!(progress.blocking_stall(TIMEOUT), Some(stall));
-            progress.check(&idle(8));
+            repeat(&mut progress, &mut now, &idle(8), 1);
             assert!(progress.stall(TIMEOUT).is_none() && !progress.is_slow(TIMEOUT));
         }
     }
@@ -193,9 +208,10 @@ mod tests {
     #[test]
     fn a_node_stays_stalled_between_syncs_that_are_all_stalls() {
         let mut progress = Progress::default();
-        progress.check(&LogPositions { usual_sync: TIMEOUT, ..idle(7) });
+        let mut now = start();
+        repeat(&mut progress, &mut now, &LogPositions { usual_sync: TIMEOUT, ..idle(7) }, 1);
         assert_eq!(progress.blocking_stall(TIMEOUT), Some(Stall::Sync));
-        progress.check(&LogPositions { usual_sync: TIMEOUT / 2, ..idle(8) });
+        repeat(&mut progress, &mut now, &LogPositions { usual_sync: TIMEOUT / 2, ..idle(8) }, 1);
         assert_eq!(progress.stall(TIMEOUT), None);
     }
 
@@ -203,8 +219,9 @@ mod tests {
     fn a_backlog_that_advances_slowly_is_no_stall() {
         for stage in 0..backlogs(0).len() {
             let mut progress = Progress::default();
+            let mut now = start();
             for index in 0..10 {
-                repeat(&mut progress, &backlogs(index)[stage].1, CHECKS);
+                repeat(&mut progress, &mut now, &backlogs(index)[stage].1, CHECKS);
                 assert_eq!(progress.stall(TIMEOUT), None, "stage {stage}");
             }
         }
@@ -222,7 +239,8 @@ mod tests {
             LogPositions { applied: Some(3), awaits_snapshot: true, ..idle(7) },
         ] {
             let mut progress = Progress::default();
-            repeat(&mut progress, &log, 10 * CHECKS);
+            let mut now = start();
+            repeat(&mut progress, &mut now, &log, 10 * CHECKS);
             assert!(progress.stall(TIMEOUT).is_none() && !progress.is_slow(TIMEOUT), "{log:?}");
         }
     }

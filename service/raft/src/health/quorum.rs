@@ -1,66 +1,49 @@
-//! Detects that a leader has lost contact with its quorum.
+//! A leader's contact with its quorum.
 //!
-//! openraft does not step down such a leader, because its pending entries may still commit. New requests would only
-//! time out, so they are rejected immediately until contact is restored.
+//! openraft does not step down a leader without a quorum, because its pending entries may still commit. So after a lease, the leader
+//! stops sending, and the followers that it still reaches can elect another. After two, it rejects new requests, which would only
+//! time out.
+//!
+//! ```text
+//!   lease expired ─▶ quiet ─┬─ a quorum responds to pings ─▶ send for one lease ─┐
+//!                           └─ it does not, for one phase ─▶ send for one phase ─┴─▶ alternate quiet and sending phases
+//! ```
+//!
+//! An acknowledgement by a quorum ends this at any point. openraft's `quorum_loss_probe_interval` has no pings, so with it every
+//! stall that outlasts the lease ends in an election, also when all nodes have recovered. A ping renews no lease.
+//!
+//! Only liveness depends on this module: to Raft, a message that is held back is a slow message.
 
-use std::time::Duration;
+use holdfast_runtime::awake::AwakeTime;
 
-use holdfast_runtime::seeded_bugs::{self, SeededBug};
-use tokio::time::Instant;
+use super::timeouts::Timeouts;
 
-use crate::handle::Handle;
+/// Whether a leader sends appends and heartbeats. Each state but the first has its end.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Sending {
+    /// A quorum has acknowledged it within a lease, or it needs none.
+    Acknowledged,
+    /// It is quiet, and waits for a quorum to respond to pings.
+    Pinging(AwakeTime),
+    /// It sends, to get an acknowledgement.
+    Trying(AwakeTime),
+    Quiet(AwakeTime),
+}
 
-/// The delay before a missed deadline counts, so that a process that was paused first handles its queued
-/// acknowledgements.
-const RESUME_GRACE: Duration = Duration::from_millis(200);
-
-impl Handle {
-    /// Whether this node leads and no quorum has acknowledged it for longer than an election takes.
-    pub fn has_lost_quorum(&self) -> bool {
-        *self.inner.quorum_lost.borrow()
-    }
-
-    /// Maintains [`Handle::has_lost_quorum`], for the life of the node.
-    pub async fn watch_quorum(self, silence_max: Duration) {
-        let mut status = self.watch_status();
-        loop {
-            let elected = status.wait_for(|now| now.leading.is_some()).await.map(|now| now.leading);
-            let Ok(elected) = elected else { return };
-            // Winning the election counts as an acknowledgement by a quorum.
-            let elected_at = Instant::now();
-            loop {
-                let now = status.borrow_and_update().clone();
-                if now.leading != elected {
-                    break;
-                }
-                let acked = if now.leads_alone() {
-                    Instant::now()
-                } else {
-                    now.quorum_acked.unwrap_or(elected_at).max(elected_at)
-                };
-                let due = acked + silence_max;
-                let is_lost = due <= Instant::now();
-                self.set_quorum_lost(is_lost);
-                if !is_lost {
-                    tokio::time::sleep_until(due).await;
-                    tokio::time::sleep(RESUME_GRACE).await;
-                } else if status.changed().await.is_err() {
-                    return;
-                }
-            }
-            self.set_quorum_lost(false);
+impl Sending {
+    /// Returns the next state of a leader whose lease has expired.
+    pub(super) fn next(self, now: AwakeTime, has_pinged_quorum: bool, timeouts: &Timeouts) -> Self {
+        match self {
+            Self::Acknowledged => Self::Pinging(now + timeouts.quiet_phase),
+            // Pings count only once: a voter may respond to them and still acknowledge nothing.
+            Self::Pinging(_) if has_pinged_quorum => Self::Trying(now + timeouts.lease),
+            Self::Pinging(end) | Self::Trying(end) | Self::Quiet(end) if now < end => self,
+            Self::Pinging(_) | Self::Quiet(_) => Self::Trying(now + timeouts.quiet_phase),
+            Self::Trying(_) => Self::Quiet(now + timeouts.quiet_phase),
         }
     }
 
-    fn set_quorum_lost(&self, is_lost: bool) {
-        let is_lost = is_lost && !seeded_bugs::active(SeededBug::LeadershipUnconfirmed);
-        let changed = self.inner.quorum_lost.send_if_modified(|quorum_lost| {
-            let before = std::mem::replace(quorum_lost, is_lost);
-            before != is_lost
-        });
-        if changed && is_lost {
-            tracing::warn!("leader lost contact with a quorum; rejecting writes until contact is restored");
-            self.inner.proposer.reject_queued();
-        }
+    pub(super) const fn is_quiet(self) -> bool {
+        matches!(self, Self::Pinging(_) | Self::Quiet(_))
     }
 }

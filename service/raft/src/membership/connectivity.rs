@@ -107,7 +107,7 @@ impl Handle {
     /// Returns those of `nodes` that respond to this node on both connections that a leader needs. A node that waits for
     /// its disk or its state machine reports none, which excludes it as a successor.
     pub(crate) async fn reachable(&self, nodes: NodeSet) -> NodeSet {
-        if self.inner.health.is_slow() {
+        if self.liveness().is_slow {
             return NodeSet(BTreeSet::new());
         }
         let ping = |(node, peer): (NodeId, Peer)| async move {

@@ -84,7 +84,7 @@ impl Handle {
                 break;
             }
             self.raft.trigger().transfer_leader(successor).await.map_err(unknown)?;
-            let until = deadline.min(Instant::now() + SUCCESSOR_TIMEOUT + self.inner.health.election_delay());
+            let until = deadline.min(Instant::now() + SUCCESSOR_TIMEOUT + self.liveness().election_delay);
             let taken_over =
                 watch.wait_for(|now| before.term < now.term && now.leader.is_some_and(|l| l != before.node));
             match tokio::time::timeout_at(until, taken_over).await {

@@ -21,6 +21,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::codec::{self, Encoded, Malformed, PayloadReader};
 use crate::disk::disk_report_of;
+use crate::health::Liveness;
 use crate::replication::append_window::{Follower, pipeline};
 use crate::replication::commit_notice::{Holding, UrgentCommits, coalesce};
 use crate::snapshots::catch_up_tracker::CatchUpTracker;
@@ -58,7 +59,7 @@ pub(crate) struct ConnectionFactory {
     node: NodeId,
     catch_up_tracker: Arc<CatchUpTracker>,
     urgent_commit: watch::Receiver<UrgentCommits>,
-    is_quiet: watch::Receiver<bool>,
+    liveness: watch::Receiver<Liveness>,
 }
 
 impl ConnectionFactory {
@@ -68,9 +69,9 @@ impl ConnectionFactory {
         node: NodeId,
         catch_up_tracker: Arc<CatchUpTracker>,
         urgent_commit: watch::Receiver<UrgentCommits>,
-        is_quiet: watch::Receiver<bool>,
+        liveness: watch::Receiver<Liveness>,
     ) -> Self {
-        Self { pool, node, catch_up_tracker, urgent_commit, is_quiet }
+        Self { pool, node, catch_up_tracker, urgent_commit, liveness }
     }
 
     fn connection(&self, target: NodeId, member: &Member, appends: CallChannel) -> RaftConnection {
@@ -83,7 +84,7 @@ impl ConnectionFactory {
             appends,
             catch_up_tracker,
             urgent_commit: self.urgent_commit.clone(),
-            is_quiet: self.is_quiet.clone(),
+            liveness: self.liveness.clone(),
             has_changed_snapshot: false,
             acknowledged: None,
         }
@@ -111,7 +112,7 @@ pub(crate) struct RaftConnection {
     appends: CallChannel,
     catch_up_tracker: Arc<CatchUpTracker>,
     urgent_commit: watch::Receiver<UrgentCommits>,
-    is_quiet: watch::Receiver<bool>,
+    liveness: watch::Receiver<Liveness>,
     /// Whether a snapshot was given up on it for a newer one. That happens only once, because the newer one may be damaged.
     has_changed_snapshot: bool,
     /// The last entry that the peer has acknowledged on it.
@@ -169,9 +170,9 @@ fn join(chunks: &[Bytes]) -> Bytes {
 }
 
 /// Waits until the leader may send, because each message renews the lease at its receiver.
-async fn until_not_quiet(mut is_quiet: watch::Receiver<bool>) {
+async fn until_not_quiet(mut liveness: watch::Receiver<Liveness>) {
     // This fails only during shutdown.
-    drop(is_quiet.wait_for(|is_quiet| !is_quiet).await);
+    drop(liveness.wait_for(|found| !found.is_quiet).await);
 }
 
 /// An append that was passed to the transport.
@@ -242,7 +243,7 @@ impl RaftNetworkV2<TypeConfig> for RaftConnection {
         request: AppendEntriesRequest,
         option: RPCOption,
     ) -> Result<AppendResult, RPCError<TypeConfig>> {
-        until_not_quiet(self.is_quiet.clone()).await;
+        until_not_quiet(self.liveness.clone()).await;
         let frame = join(&codec::encode_append(&request));
         let timeout = HEARTBEAT_TIMEOUT.max(option.hard_ttl());
         let response = self.call(self.appends, KIND_APPEND, frame, timeout, RPCTypes::AppendEntries).await?;
@@ -260,9 +261,9 @@ impl RaftNetworkV2<TypeConfig> for RaftConnection {
         if self.appends == CallChannel::Control {
             return stream_append_sequential(self, requests, option);
         }
-        let is_quiet = self.is_quiet.clone();
+        let liveness = self.liveness.clone();
         let requests = coalesce(requests, self.target, self.urgent_commit.clone(), Holding::DEFAULT)
-            .then(move |request| until_not_quiet(is_quiet.clone()).map(|()| request));
+            .then(move |request| until_not_quiet(liveness.clone()).map(|()| request));
         Box::pin(std::future::ready(Ok(pipeline(self, requests.boxed()).boxed())))
     }
 
@@ -311,7 +312,7 @@ impl RaftNetworkV2<TypeConfig> for RaftConnection {
         cancel: impl Future<Output = ReplicationClosed> + Send + 'static,
         _option: RPCOption,
     ) -> Result<SnapshotResponse, StreamingError<TypeConfig>> {
-        until_not_quiet(self.is_quiet.clone()).await;
+        until_not_quiet(self.liveness.clone()).await;
         let OutgoingSnapshot { manifest, files } = snapshot
             .snapshot
             .to_send()

@@ -144,9 +144,7 @@ impl Enqueue {
             Acquired::Held { remaining_ms, is_new: true, .. } => *remaining_ms = remaining_ms.or(own_ttl_ms),
             Acquired::Held { session, remaining_ms, .. } if own_ttl_ms.is_some() => {
                 // A client counts its lease from when it sent a request that did not wait, even a repeated one.
-                let renewed =
-                    Box::pin(leader.leases.keepalive(leader, requester, session, received_at_ms, true))
-                        .await?;
+                let renewed = Box::pin(leader.renew_here(requester, session, received_at_ms, true)).await?;
                 *remaining_ms = renewed.map(|renewed| renewed.remaining_ms);
             }
             Acquired::Held { .. } => {}

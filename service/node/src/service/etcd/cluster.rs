@@ -69,7 +69,7 @@ impl Service {
 
     /// Returns whether this node leads or hears from a leader.
     pub fn has_leader(&self) -> bool {
-        self.readiness(&self.raft.status()).leader().is_some()
+        self.raft.leader_in_contact(&self.raft.status()).is_some()
     }
 
     /// Returns the id of the store's history, which a restore changes.
@@ -102,7 +102,7 @@ impl Service {
                 is_corrupt: self.raft.consistency_of(*id) == Some(Standing::Differs),
             });
             Ok(EtcdStatus {
-                leader: self.readiness(&status).leader(),
+                leader: self.raft.leader_in_contact(&status),
                 committed_index: status.committed_index.unwrap_or(0),
                 applied_index: status.applied_index.unwrap_or(0),
                 state_bytes: self.raft.databases().1.size(),

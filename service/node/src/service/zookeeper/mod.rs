@@ -69,7 +69,7 @@ impl Service {
         let status = self.raft.status();
         let [connections, watches] = self.tree_feed.counts();
         let voters = status.membership.members.keys().copied().filter(|id| status.membership.is_voter(*id));
-        let silence_max = crate::ready::silence_max(self.config.raft.election_ms_max);
+        let silence_max = self.raft.contact_timeout();
         let is_in_contact =
             |id: &_| matches!(status.last_acked.get(id), Some(Some(at)) if at.elapsed() < silence_max);
         self.read_state(None, |state| {

@@ -12,11 +12,12 @@ use holdfast_runtime::scheduling::next_tick;
 use holdfast_storage::space::Fullness;
 use tokio::time::Instant;
 
+use super::Liveness;
 use crate::Handle;
 use crate::disk::disk_report_of;
 
 /// Interval at which a node evaluates its disk.
-const PERIOD: Duration = Duration::from_secs(1);
+pub(super) const PERIOD: Duration = Duration::from_secs(1);
 /// Number of seconds with writes that an evaluation needs.
 const WINDOW_SECONDS: usize = 5;
 /// After this many seconds without writes, earlier measurements are discarded.
@@ -27,7 +28,7 @@ const TRANSFER_COOLDOWN: Duration = Duration::from_secs(10);
 
 /// The fastest fsync of each of the last seconds with writes.
 #[derive(Debug, Default)]
-struct LatencyWindow {
+pub(super) struct LatencyWindow {
     seconds: VecDeque<Duration>,
     idle: usize,
 }
@@ -35,7 +36,7 @@ struct LatencyWindow {
 impl LatencyWindow {
     /// Records one second, and returns the minimum over the window. Returns `None`
     /// until the window is full.
-    fn record(&mut self, fastest: Option<Duration>) -> Option<Duration> {
+    pub(super) fn record(&mut self, fastest: Option<Duration>) -> Option<Duration> {
         match fastest {
             Some(fastest) => {
                 self.idle = 0;
@@ -71,34 +72,24 @@ impl Handle {
         join_all(successors.into_iter().map(has_space)).await.into_iter().flatten().collect()
     }
 
-    pub(super) async fn transfer_on_bad_disk(&self) {
-        let health = &self.inner.health;
-        let syncs = self.syncs();
-        let mut window = LatencyWindow::default();
-        let slow = Duration::from_millis(self.raft.config().election_timeout_min / 2);
-        let mut leadership = None;
+    /// Transfers the leadership when that is due. A job of the leader.
+    pub async fn transfer_on_bad_disk(&self) {
+        let is_exhausted = || self.inner.data.space().fullness == Fullness::Exhausted;
         let mut since = Instant::now();
         let mut has_tried = false;
-        let mut was_exhausted = false;
+        let mut was_exhausted = is_exhausted();
         loop {
             tokio::time::sleep_until(next_tick(PERIOD)).await;
-            *health.slow_syncs.lock() =
-                window.record(syncs.take_fastest(PERIOD)).filter(|fastest| slow < *fastest);
-            if std::mem::replace(&mut leadership, self.status().leading) != leadership {
-                since = Instant::now();
-                has_tried = false;
-            }
             // If the same has struck the others, they cannot save a vote. They need a period to measure and report that.
-            let is_exhausted = self.inner.data.space().fullness == Fullness::Exhausted;
+            let is_exhausted = is_exhausted();
             if !std::mem::replace(&mut was_exhausted, is_exhausted) && is_exhausted {
                 continue;
             }
             // A full leader refuses writes, and its successor has space, so leadership cannot flap.
             let cooldown = if has_tried || self.disk_report().has_space { TRANSFER_COOLDOWN } else { PERIOD };
-            let successors = health.verdict.lock().successors.clone();
+            let Liveness { successors, reported_stall, .. } = self.liveness().clone();
             // The followers replace a stalled leader.
-            let is_stalled = health.reported_stall.lock().is_some();
-            if leadership.is_none() || is_stalled || since.elapsed() < cooldown {
+            if reported_stall.is_some() || since.elapsed() < cooldown {
                 continue;
             }
             let mut successors = self.still_better(successors).await;
@@ -112,7 +103,11 @@ impl Handle {
                 if self.disk_report().has_space { "leader's disk is slow" } else { "leader's disk is full" };
             tracing::warn!(to = %successors[0], why, "transferring leadership");
             // All of them, because the one with the best disk may not reach all other members.
-            if let Err(error) = self.transfer_to_one_of(&successors).await {
+            // A task of its own, because this job ends halfway through, and a successor that fails needs the rest.
+            let handle = self.clone();
+            if let Ok(Err(error)) =
+                tokio::spawn(async move { handle.transfer_to_one_of(&successors).await }).await
+            {
                 tracing::warn!(%error, "leadership transfer failed");
             }
             since = Instant::now();
