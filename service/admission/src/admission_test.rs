@@ -167,7 +167,7 @@ async fn a_burst_beyond_the_permits_and_the_write_rate_is_slowed_down_and_not_re
         burst.spawn(async move {
             let demand = Demand::new(Normal, 0).within(Duration::MAX);
             let permit = admission.admit_demand(Some(&account("shop")), demand).await?;
-            permit.charge_write(1, false).await?;
+            permit.charge_write(1, || false).await?;
             tokio::time::sleep(Duration::from_millis(50)).await;
             Ok::<_, ServiceError>(())
         });

@@ -79,8 +79,9 @@ impl Permit {
     }
 
     /// Charges a write to the account's rates, and delays it until it is within them.
-    pub async fn charge_write(&self, bytes: usize, is_release: bool) -> Result<()> {
+    pub async fn charge_write(&self, bytes: usize, frees: impl FnOnce() -> bool) -> Result<()> {
         let Some(account) = &self.account else { return Ok(()) };
+        let is_release = frees();
         let Account { writes_per_second: writes, write_bytes_per_second: rate, .. } = *account;
         let class = if self.demand.is_for_locks { Purpose::Lock } else { Purpose::Ordinary };
         let mut charged = Box::pin(self.usage.rates.charge(

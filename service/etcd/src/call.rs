@@ -7,7 +7,7 @@ use bytes::Bytes;
 use futures_util::stream::{self, Stream, StreamExt as _};
 use holdfast_core::Revision;
 use holdfast_core::access::Actor;
-use holdfast_etcd_wire::{AuthStatusResponse, AuthenticateRequest, ResponseHeader};
+use holdfast_etcd_wire::{AuthStatusResponse, AuthenticateRequest, DeleteRangeRequest, ResponseHeader};
 use holdfast_node::auth::{Authenticated, Credentials};
 use holdfast_node::metrics::RequestLabels;
 use holdfast_node::service::{
@@ -24,7 +24,7 @@ use crate::encode::Encode;
 use crate::error::{Code, Result, Status};
 use crate::format::{Format, Reply, Response};
 use crate::limits::WINDOW_BYTES;
-use crate::method::{self, AUTH_STATUS, AUTHENTICATE, Handler, Method, TXN};
+use crate::method::{self, AUTH_STATUS, AUTHENTICATE, DELETE_RANGE, Handler, Method, TXN};
 use crate::request::{RequestBody, Requests};
 use crate::send::{StreamWindow, Unsent, guarded};
 use crate::{EtcdApi, cost, probes};
@@ -249,9 +249,7 @@ async fn execute(
     };
     let mut slot = service.admission().allowance(account.as_ref(), kind);
     slot.resize(CALL_BYTES)?;
-    let admit = |bytes| {
-        // A large request is ordinary work, whatever its method.
-        let is_small = bytes <= SMALL_BYTES_MAX;
+    let admit = |bytes, is_small| {
         let demand = Demand::new(if is_small { method.priority } else { Priority::Normal }, bytes);
         // Clients of etcd do not retry a rejected call.
         let timeout =
@@ -267,7 +265,7 @@ async fn execute(
     let reply = match (&method.handler, body) {
         (Handler::Many(handler), Body::Unread(body)) => {
             let requests = body.counted(None, slot.another())?.into_stream();
-            handler(call(admit(0).await?), requests)?
+            handler(call(admit(0, true).await?), requests)?
         }
         (Handler::Many(_), Body::Login(_)) => {
             return Err(Status::new(Code::Internal, "a login is no stream"));
@@ -277,9 +275,23 @@ async fn execute(
             let (permit, request) = match body {
                 Body::Login(request) => {
                     memory.resize(request.len())?;
-                    (admit(request.len()).await?, request)
+                    (admit(request.len(), true).await?, request)
                 }
                 Body::Unread(body) => {
+                    let admit = |bytes, request: Option<&Bytes>| {
+                        // A large request is ordinary work, whatever its method. While it queues, it must not hold the memory of releases.
+                        let is_small = request.is_some_and(|request| is_small(method, format, request));
+                        let mut moved = Ok(());
+                        if is_exempt && !is_small {
+                            slot = slot.of_kind(AllowanceKind::Call);
+                            moved = slot.resize(CALL_BYTES);
+                        }
+                        let admitted = admit(bytes, is_small);
+                        async move {
+                            moved?;
+                            admitted.await
+                        }
+                    };
                     receive(body.counted(Some(api.write_bytes_max), memory)?, admit).await?
                 }
             };
@@ -299,6 +311,13 @@ async fn execute(
         // A large response has its own charge, and the other streams count as watches.
         many @ Reply::Many(_) => many,
     })
+}
+
+/// Returns whether a request is as little work as the priority of its method assumes.
+fn is_small(method: &Method, format: Format, request: &Bytes) -> bool {
+    let is_of_one_key = |delete: DeleteRangeRequest| delete.range_end.is_empty() && !delete.prev_kv;
+    request.len() <= SMALL_BYTES_MAX
+        && (method.path != DELETE_RANGE || format.decode(request.clone()).is_ok_and(is_of_one_key))
 }
 
 /// Checks that this node can serve a call. Returns whether the call requires a leader.
@@ -330,14 +349,14 @@ fn check_available(service: &Service, connection: &Connection, headers: &HeaderM
 /// Receives and admits the only request of a call. It holds no work permit while it arrives.
 async fn receive<F: Future<Output = std::result::Result<Permit, ServiceError>>>(
     mut requests: Requests,
-    admit: impl FnOnce(usize) -> F,
+    admit: impl FnOnce(usize, Option<&Bytes>) -> F,
 ) -> Result<(Permit, Bytes)> {
     let size = requests.size().await?;
     if size <= WINDOW_BYTES {
         let (request, _counted) = requests.receive().await?;
-        return Ok((admit(size).await?, request));
+        return Ok((admit(size, Some(&request)).await?, request));
     }
-    let permit = requests.paused(Box::pin(admit(size))).await??;
+    let permit = requests.paused(Box::pin(admit(size, None))).await??;
     let (request, _) = permit.while_waiting(requests.admitted().receive()).await??;
     Ok((permit, request))
 }

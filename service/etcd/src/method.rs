@@ -62,6 +62,7 @@ const fn for_locks(
     Method { path, gateway_path, priority, is_for_locks: true, handler }
 }
 
+pub(crate) const DELETE_RANGE: &str = "/etcdserverpb.KV/DeleteRange";
 pub(crate) const TXN: &str = "/etcdserverpb.KV/Txn";
 pub(crate) const AUTH_STATUS: &str = "/etcdserverpb.Auth/AuthStatus";
 pub(crate) const AUTHENTICATE: &str = "/etcdserverpb.Auth/Authenticate";
@@ -72,7 +73,8 @@ pub(crate) static METHODS: [Method; 29] = [
     method("/etcdserverpb.KV/Range", "kv/range", Normal, unary!(kv::range)),
     method("/etcdserverpb.KV/RangeStream", "kv/rangestream", Normal, Handler::One(range_stream::range_stream)),
     method("/etcdserverpb.KV/Put", "kv/put", Normal, unary!(kv::put)),
-    method("/etcdserverpb.KV/DeleteRange", "kv/deleterange", Normal, unary!(kv::delete_range)),
+    // Go's `Mutex.Unlock` is the delete of one key. Any other request of this method is ordinary work.
+    for_locks(DELETE_RANGE, "kv/deleterange", Exempt, unary!(kv::delete_range)),
     method(TXN, "kv/txn", Normal, unary!(kv::txn)),
     method("/etcdserverpb.KV/Compact", "kv/compaction", Normal, unary!(kv::compact)),
     method("/etcdserverpb.Watch/Watch", "watch", Exempt, Handler::Many(watch::watch)),

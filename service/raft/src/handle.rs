@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 
 use holdfast_core::access::Policy;
 use holdfast_core::domain::{
-    Applied, Command, EtcdCommand, Fault, HistoryCommand, LockCommand, Proposal, ReplayKey, TreeAction,
-    TreeCommand, View,
+    Applied, Class, Command, EtcdCommand, Fault, HistoryCommand, LockCommand, Proposal, ReplayKey,
+    TreeAction, TreeCommand, View,
 };
 use holdfast_core::{LeaderId, LogTime, NodeId, Revision, limits};
 use holdfast_peer::PeerPool;
@@ -33,7 +33,7 @@ use crate::health::fast_failover::SuspendedLease;
 use crate::membership::level::{LevelUnsupported, Levels, level_of};
 use crate::replication::commit_notice::UrgentCommits;
 use crate::replication::log_store::LogStore;
-use crate::replication::proposer::{ProposalPriority, Proposer};
+use crate::replication::proposer::Proposer;
 use crate::replication::read_index::ReadIndexBatcher;
 use crate::retirement::PendingRetirements;
 use crate::state_machine::leader_of;
@@ -42,7 +42,7 @@ use crate::{HoldfastRaft, StateReader};
 
 /// The limit of proposals in flight on one node. A longer queue would not increase throughput.
 pub(super) const IN_FLIGHT_MAX: usize = 4_096;
-/// Additional capacity for high-priority proposals, so that releases succeed under overload. It exceeds the number of
+/// Additional capacity for urgent proposals, so that releases succeed under overload. It exceeds the number of
 /// API connections, each of which has one request at a time, so no release is rejected.
 const IN_FLIGHT_RESERVE: usize = 32_768;
 /// A queued proposal of this size is rejected if the disk fills up meanwhile, because the queue could use up the disk reserve.
@@ -126,59 +126,6 @@ pub enum ReadError {
 impl From<Fault> for ReadError {
     fn from(fault: Fault) -> Self {
         Self::Failed { reason: fault.to_string() }
-    }
-}
-
-/// Returns a command's priority. Commands that free resources go before new work, and are admitted under overload.
-fn priority_of(command: &Command) -> ProposalPriority {
-    match command {
-        Command::As { command, .. }
-        | Command::Annotated { command, .. }
-        | Command::Holding { command, .. } => priority_of(command),
-        // An overload must neither delay the revocation of its cause nor let issuer keys go stale.
-        Command::Access(_) => ProposalPriority::High,
-        Command::EndSession { .. }
-        | Command::Lock(
-            LockCommand::Forfeit { .. }
-            | LockCommand::Downgrade { .. }
-            | LockCommand::Close(_)
-            | LockCommand::Revoke { .. }
-            | LockCommand::RevokeSession { .. }
-            | LockCommand::Confirm { .. }
-            | LockCommand::Withdraw { .. },
-        )
-        | Command::Tree(TreeCommand { action: TreeAction::Resume { .. }, .. })
-        | Command::Etcd(EtcdCommand::RevokeLease { .. })
-        | Command::Release { .. }
-        | Command::ForceRelease { .. }
-        | Command::CancelWait(_)
-        | Command::Expire(_)
-        | Command::Tick
-        | Command::Compact(_)
-        | Command::History(HistoryCommand::Trim(_))
-        | Command::SetEncryptionKey { .. }
-        | Command::NoteLease(_)
-        | Command::Operate(_)
-        | Command::Succession(_)
-        | Command::Found { .. } => ProposalPriority::High,
-        Command::CreateNamespace { .. }
-        | Command::DeleteNamespace { .. }
-        | Command::CreateSession { .. }
-        | Command::Acquire(_)
-        | Command::PutConfig(_)
-        | Command::DeleteConfig(_)
-        | Command::RollbackConfig(_)
-        | Command::Txn(_)
-        | Command::AcquireSet(_)
-        | Command::WriteBatch(_)
-        | Command::RollbackPrefix(_)
-        | Command::SetSchema(_)
-        | Command::Tree(_)
-        | Command::HoldLock { .. }
-        | Command::Lock(LockCommand::Acquire { .. } | LockCommand::AcquireProvisionally { .. })
-        | Command::History(_)
-        | Command::Etcd(_)
-        | Command::Proclaim(_) => ProposalPriority::Normal,
     }
 }
 
@@ -468,6 +415,13 @@ impl Handle {
         applied.time.after_ms(u64::try_from(elapsed_ms).unwrap_or(u64::MAX))
     }
 
+    /// Returns the class of a command in this node's state.
+    pub fn class_of(&self, command: &Command) -> Class {
+        // Most commands need no view. A failed read stops the node.
+        let of_state = command.may_release_keys().then(|| self.read(|view| view.class_of(command)).ok());
+        of_state.flatten().unwrap_or_else(|| command.class())
+    }
+
     /// Appends a command to the log, and waits until it is committed and applied on this node.
     pub async fn propose(
         &self,
@@ -482,11 +436,13 @@ impl Handle {
         self.check_space_for(&command)?;
         let level = level_of(&command);
         self.require_level(&command).await?;
-        let priority = priority_of(&command);
-        let permit = self.inner.in_flight.try_acquire().or_else(|full| match priority {
-            ProposalPriority::High => self.inner.reserve.try_acquire(),
-            ProposalPriority::Normal => Err(full),
-        });
+        let class = self.class_of(&command);
+        if class.is_awaited {
+            self.announce_next_commit();
+        }
+        let permit = self.inner.in_flight.try_acquire();
+        let permit =
+            permit.or_else(|full| if class.is_urgent { self.inner.reserve.try_acquire() } else { Err(full) });
         let Ok(permit) = permit else { return Err(ProposeError::Overloaded) };
         let proposal = Proposal { level, time: self.time_of(leader), replay, command };
         let bytes = proposal.encode();
@@ -504,13 +460,13 @@ impl Handle {
         if bytes_max < bytes.len() {
             return Err(ProposeError::TooLarge { bytes: bytes.len(), bytes_max });
         }
-        if priority == ProposalPriority::Normal && !self.log_admits(bytes.len()) {
+        if !class.is_urgent && !self.log_admits(bytes.len()) {
             return Err(ProposeError::Overloaded);
         }
         let _space = self.admit_command(&proposal.command, bytes.len()).await?;
         let term = Self::bound_term().unwrap_or(leader.term.0);
         let is_large = bytes.len() >= RECHECKED_BYTES_MIN;
-        let mut proposed = self.inner.proposer.propose(&self.raft, bytes, priority, term);
+        let mut proposed = self.inner.proposer.propose(&self.raft, bytes, class, term);
         // Checked after queueing, so that a concurrent quorum loss either rejects this proposal or is seen here.
         if self.has_lost_quorum() && proposed.cancel() {
             return Err(ProposeError::NoQuorum);
@@ -532,6 +488,10 @@ impl Handle {
         })
         .await;
         drop(permit);
+        if class.is_awaited {
+            // The index above was an estimate.
+            self.announce_commit();
+        }
         match outcome {
             Ok(outcome) => outcome,
             Err(_) if proposed.cancel() => Err(ProposeError::NoQuorum),

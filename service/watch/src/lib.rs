@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   Notice ──push──▶ Feed: ring of the newest revisions ──┐ cursor within the ring
-//!                                                         ├──▶ WatchStream: cursor and bounded queue ──▶ frames
+//!                                                         ├──▶ WatchStream: a cursor ──▶ frames
 //!   state  ──page──▶ HistorySource: retained history ─────┘ cursor below the ring
 //! ```
 //!
@@ -16,11 +16,11 @@
 
 mod commit;
 mod counters;
+mod delivery;
 mod etcd;
 mod feed;
 mod history;
 mod index;
-mod queue;
 mod stream;
 mod subject;
 mod tree;
@@ -32,10 +32,10 @@ mod testing;
 
 pub use commit::{EventForm, SharedChange};
 pub use counters::{EndKind, FrameKind, WatchCounters};
+pub use delivery::Delivery;
 pub use etcd::{EtcdEvent, EtcdUpdate, EtcdWatch, EtcdWatcher, EtcdWatchers};
 pub use feed::{Feed, StreamPermit};
 pub use history::{Listing, WatchBounds, WatchTarget};
-pub use queue::Delivery;
 pub use stream::{FrameCheck, InitialFrame, StreamStart, WatchEndReason, WatchFrame, WatchStream};
 pub use subject::{Prefixes, Subject};
 pub use tree::{TreeFeed, TreeWatches, WatchKind};

@@ -1,16 +1,10 @@
-//! One watch stream: a cursor over all revisions, and a bounded queue of undelivered changes.
+//! One watch stream: a cursor over all revisions, in the ring or in the state.
 //!
-//! ```text
-//!   Listing ──▶ CatchingUp ◀──── the queue is full
-//!                   │ at the head      │
-//!                   └────────▶ Live ───┘
-//! ```
-//!
-//! While a stream catches up, the reader sets the speed: nothing is read ahead, and there is no
-//! time limit. At the head the stream becomes live, and each pull moves all new changes into the
-//! queue. If they overflow it, the stream catches up again. Live streams share their changes; what a
-//! stream reads from the state is its own, and counts against its account's memory until it is sent.
+//! The reader sets the speed. The stream reads one batch, and the next only when the reader has taken that, so it has no limit to
+//! overflow. Batches from the ring share their changes. A page from the state is the stream's own, and counts against its account's
+//! memory until it is sent.
 
+use std::collections::VecDeque;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,14 +19,16 @@ use tokio::time::Instant;
 
 use crate::commit::CommittedRevision;
 use crate::counters::{EndKind, FrameKind};
+use crate::delivery::Delivery;
 use crate::feed::{Feed, RingRead, StreamPermit};
 use crate::history::{HistoryError, HistoryPage, HistorySource, ListPage, Listing, WatchTarget};
 use crate::index::{Subscription, Wakeups};
-use crate::queue::{Delivery, DeliveryQueue, QueueFull, QueueLimits};
 use crate::subject::FinalChange;
 
 /// The longest time without a frame.
 const PROGRESS_PERIOD: Duration = Duration::from_secs(1);
+/// The size at which a batch takes no further revision from the ring. A reader that stops keeps its batch after the ring has dropped it.
+const BATCH_BYTES: usize = 1 << 20;
 /// A page is in memory as values, as their text, and partly as a copy of that.
 const PAGE_COPIES: usize = 3;
 
@@ -40,12 +36,12 @@ const PAGE_COPIES: usize = 3;
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct StreamLimits {
     pub(crate) progress_period: Duration,
-    pub(crate) queue: QueueLimits,
+    pub(crate) batch_bytes: usize,
 }
 
 impl Default for StreamLimits {
     fn default() -> Self {
-        Self { progress_period: PROGRESS_PERIOD, queue: QueueLimits::default() }
+        Self { progress_period: PROGRESS_PERIOD, batch_bytes: BATCH_BYTES }
     }
 }
 
@@ -128,13 +124,7 @@ pub enum InitialFrame {
     Changes,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum StreamMode {
-    CatchingUp,
-    Live,
-}
-
-/// The way in which a stream ends once its queue is empty.
+/// The way in which a stream ends after its batch.
 #[derive(Debug)]
 enum PendingEnd {
     /// A normal end without a frame, because the watched session ended.
@@ -151,13 +141,12 @@ pub struct WatchStream<P> {
     drain: Drain,
     target: WatchTarget,
     listing: Option<Listing>,
-    /// Every revision up to here was examined: it is delivered, queued, or not about the subject.
+    /// Every revision up to here was examined: it is delivered, in the batch, or not about the subject.
     cursor: Revision,
     /// The last revision that was delivered, as a change or by a listing.
     delivered: Revision,
-    queue: DeliveryQueue,
+    batch: VecDeque<Delivery>,
     limits: StreamLimits,
-    mode: StreamMode,
     pending_end: Option<PendingEnd>,
     /// Whether the reader knows the starting revision.
     is_start_sent: bool,
@@ -172,17 +161,6 @@ pub struct WatchStream<P> {
     memory_wait: Option<Pin<Box<dyn Future<Output = Option<Charge>> + Send + Sync>>>,
     check: Option<FrameCheck>,
     _permit: StreamPermit,
-}
-
-/// The result of one fetch.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum FetchResult {
-    /// More revisions may be available.
-    More,
-    /// The stream is at the head.
-    AtHead,
-    /// The queue is full.
-    Full,
 }
 
 impl<P: HistorySource> WatchStream<P> {
@@ -219,9 +197,8 @@ impl<P: HistorySource> WatchStream<P> {
             listing,
             cursor: after,
             delivered: after,
-            queue: DeliveryQueue::new(limits.queue),
+            batch: VecDeque::new(),
             limits,
-            mode: StreamMode::CatchingUp,
             pending_end: None,
             is_done: false,
             last_frame: now,
@@ -262,7 +239,7 @@ impl<P: HistorySource> WatchStream<P> {
 
     async fn pull(&mut self) -> Option<WatchFrame> {
         loop {
-            if self.queue.is_empty() {
+            if self.batch.is_empty() {
                 self.page_charge = None;
             }
             if self.is_done {
@@ -285,8 +262,8 @@ impl<P: HistorySource> WatchStream<P> {
                 self.is_start_sent = true;
                 return Some(WatchFrame::Progress(self.cursor));
             }
-            let at_head = self.fill().await;
-            if let Some(delivery) = self.queue.pop() {
+            let at_head = self.batch.is_empty() && self.pending_end.is_none() && self.fetch().await;
+            if let Some(delivery) = self.batch.pop_front() {
                 self.delivered = delivery.revision();
                 return Some(WatchFrame::Change(delivery));
             }
@@ -300,9 +277,6 @@ impl<P: HistorySource> WatchStream<P> {
                 None => {}
             }
             let due = self.last_frame + self.limits.progress_period;
-            if at_head {
-                self.mode = StreamMode::Live;
-            }
             if due <= Instant::now() && (!at_head || self.drain.admits(Work::Following)) {
                 return Some(WatchFrame::Progress(self.cursor));
             }
@@ -313,7 +287,7 @@ impl<P: HistorySource> WatchStream<P> {
                     state = self.drain.refusal(Work::Following) => if self.drain.admits(Work::Request) {
                         let is_retired = state == Serving::Retired;
                         let reason = if is_retired { WatchEndReason::Retired } else { WatchEndReason::Isolated };
-                        self.end_after_queue(PendingEnd::Error(reason));
+                        self.end_after_batch(PendingEnd::Error(reason));
                     },
                     () = tokio::time::sleep_until(due) => {}
                 }
@@ -341,85 +315,54 @@ impl<P: HistorySource> WatchStream<P> {
         })
     }
 
-    /// Fills the queue: up to the head while the stream is live, and otherwise with one batch if
-    /// the queue is empty. Returns whether the head was reached.
-    async fn fill(&mut self) -> bool {
-        if self.mode == StreamMode::CatchingUp && !self.queue.is_empty() {
-            return false;
-        }
-        while self.pending_end.is_none() {
-            match self.fetch().await {
-                FetchResult::AtHead => return true,
-                FetchResult::More if self.mode == StreamMode::CatchingUp => return false,
-                FetchResult::More => {}
-                FetchResult::Full => {
-                    self.mode = StreamMode::CatchingUp;
-                    return false;
-                }
-            }
-        }
-        false
-    }
-
-    /// Advances the cursor by one batch, from the ring or from the state.
-    async fn fetch(&mut self) -> FetchResult {
+    /// Reads the next batch, from the ring or from the state. Returns whether it has reached the head.
+    async fn fetch(&mut self) -> bool {
+        debug_assert!(self.batch.is_empty(), "a stream holds one page at a time");
         self.subscription.resume(&mut self.cursor);
         self.wakeups.take();
         let replaced = match self.feed.after(self.cursor, self.replaced) {
             RingRead::Commits { commits, up_to, at_head } => {
-                if self.offer(commits.iter(), up_to) == Err(QueueFull) {
-                    return FetchResult::Full;
-                }
-                return if at_head { FetchResult::AtHead } else { FetchResult::More };
+                self.select(&commits, up_to, self.limits.batch_bytes);
+                return at_head && up_to <= self.cursor;
             }
             RingRead::Behind { replaced } => replaced,
         };
-        // A page is read only into an empty queue, so that a stream holds one at a time.
-        self.mode = StreamMode::CatchingUp;
-        if !self.queue.is_empty() {
-            return FetchResult::Full;
-        }
         match self.page().await {
             Ok(None) => {}
             Ok(Some(HistoryPage { commits, scanned_to, is_gone })) => {
-                if self.offer(commits.iter(), scanned_to) == Err(QueueFull) {
-                    return FetchResult::Full;
-                }
-                // Updated only once the whole page is queued, so that the rest of a page that did
-                // not fit is read from the state again.
+                self.select(&commits, scanned_to, usize::MAX);
                 self.replaced = replaced;
                 if is_gone && self.pending_end.is_none() {
-                    self.end_after_queue(PendingEnd::Error(WatchEndReason::NamespaceGone));
+                    self.end_after_batch(PendingEnd::Error(WatchEndReason::NamespaceGone));
                 }
             }
-            Err(reason) => self.end_after_queue(PendingEnd::Error(reason)),
+            Err(reason) => self.end_after_batch(PendingEnd::Error(reason)),
         }
-        FetchResult::More
+        false
     }
 
-    /// Queues the changes that match the subject, and advances the cursor past the others.
-    fn offer<'a>(
-        &mut self,
-        commits: impl Iterator<Item = &'a Arc<CommittedRevision>>,
-        up_to: Revision,
-    ) -> Result<(), QueueFull> {
+    /// Takes the changes that match the subject until they have this size, and advances the cursor past the others. `commits` has
+    /// all changes up to `up_to`.
+    fn select(&mut self, commits: &[Arc<CommittedRevision>], up_to: Revision, bytes_max: usize) {
+        let mut bytes = 0;
         for commit in commits {
-            if let Some(delivery) = Delivery::of(&self.target.subject, commit) {
-                self.queue.push(delivery)?;
+            if bytes >= bytes_max {
+                return;
             }
+            let delivery = Delivery::of(&self.target.subject, commit);
+            bytes += delivery.as_ref().map_or(0, Delivery::bytes);
+            self.batch.extend(delivery);
             self.cursor = commit.revision;
             let ends =
                 commit.changes.iter().find_map(|shared| self.target.subject.ends_with(shared.change()));
             if let Some(last) = ends {
-                self.end_after_queue(match last {
+                return self.end_after_batch(match last {
                     FinalChange::OfNamespace => PendingEnd::Error(WatchEndReason::NamespaceGone),
                     FinalChange::OfSession => PendingEnd::Over,
                 });
-                return Ok(());
             }
         }
         self.cursor = self.cursor.max(up_to);
-        Ok(())
     }
 
     async fn page(&mut self) -> Result<Option<HistoryPage>, WatchEndReason> {
@@ -505,8 +448,8 @@ impl<P: HistorySource> WatchStream<P> {
         reading.await.unwrap_or_else(|error| Err(HistoryError::Failed { reason: error.to_string() }))
     }
 
-    /// Sets how the stream ends once the queue is empty.
-    fn end_after_queue(&mut self, last: PendingEnd) {
+    /// Sets how the stream ends after its batch.
+    fn end_after_batch(&mut self, last: PendingEnd) {
         self.count_end(match &last {
             PendingEnd::Over => EndKind::Over,
             PendingEnd::Error(reason) => reason.kind(),
@@ -518,10 +461,10 @@ impl<P: HistorySource> WatchStream<P> {
         self.feed.counters().count_end(kind);
     }
 
-    /// Returns the last frame. Queued changes are discarded; the resumed stream delivers them.
+    /// Returns the last frame. The rest of the batch is discarded; the resumed stream delivers it.
     fn end(&mut self, reason: WatchEndReason) -> WatchFrame {
         self.is_done = true;
-        self.queue.clear();
+        self.batch.clear();
         let resume = match &reason {
             // A reader with an incomplete listing cannot resume.
             _ if self.listing.is_some() => None,

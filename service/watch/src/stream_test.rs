@@ -17,7 +17,6 @@ use holdfast_runtime::drain::{Drain, DrainControl, DrainStage, drain};
 use crate::counters::{EndKind, FrameKind};
 use crate::feed::{Feed, RingLimits};
 use crate::history::{Listing, WatchTarget};
-use crate::queue::QueueLimits;
 use crate::stream::{InitialFrame, StreamLimits, StreamStart, WatchEndReason, WatchFrame, WatchStream};
 use crate::subject::{Prefixes, Subject};
 use crate::testing::{MemoryStore, ReceivedRevision, expected, received};
@@ -99,7 +98,7 @@ impl Simulation {
         let limits = StreamLimits {
             // A reader at the head gets a progress frame immediately.
             progress_period: Duration::ZERO,
-            queue: QueueLimits { frames_max: 1 + random.index(6), bytes_max: usize::MAX },
+            batch_bytes: 1 + 300 * random.index(6),
         };
         Self {
             random,
@@ -481,7 +480,7 @@ fn wait_at_head(stream: &mut WatchStream<MemoryStore>) {
 }
 
 #[tokio::test]
-async fn a_reader_that_overflows_its_queue_in_events_or_in_bytes_catches_up() {
+async fn a_reader_that_misses_many_or_large_revisions_catches_up() {
     let node = WatchFixture::new();
     let mut stream = node.watch("", StreamLimits::default());
     for (writes, bytes) in [(5_000, 1), (3, 1 << 20)] {
@@ -495,7 +494,7 @@ async fn a_reader_that_overflows_its_queue_in_events_or_in_bytes_catches_up() {
 }
 
 #[tokio::test]
-async fn changes_of_other_keys_do_not_fill_the_queue() {
+async fn changes_of_other_keys_are_passed_over() {
     let node = WatchFixture::new();
     let mut stream = node.watch("b", StreamLimits::default());
     wait_at_head(&mut stream);

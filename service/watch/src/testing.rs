@@ -8,10 +8,10 @@ use holdfast_core::{LeaderId, LogTime, NodeId, Revision, Term};
 use parking_lot::Mutex;
 
 use crate::commit::commits;
+use crate::delivery::Delivery;
 use crate::history::{
     self, HistoryError, HistoryPage, HistorySource, ListPage, Listing, WatchBounds, WatchTarget,
 };
-use crate::queue::Delivery;
 use crate::subject::Subject;
 
 /// The state of one node.

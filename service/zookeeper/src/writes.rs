@@ -60,15 +60,11 @@ fn operation(request: &Request, is_part: bool) -> Option<ZnodeOp> {
     })
 }
 
-/// Returns whether a batch looks like a step of a lock recipe, which may use the capacity that is reserved for locks.
-fn is_for_locks(batch: &[Vec<ZnodeOp>]) -> bool {
+/// Returns whether a batch looks like the claim of a lock recipe, which may use the capacity that is reserved for locks.
+fn creates_lock(batch: &[Vec<ZnodeOp>]) -> bool {
     let [ops] = batch else { return false };
-    match &ops[..] {
-        [ZnodeOp::Create { flags, data, .. }] => {
-            flags & flags::EPHEMERAL != 0 && data.iter().all(|data| data.len() <= SMALL_BYTES_MAX)
-        }
-        ops => matches!(ops, [ZnodeOp::Delete { .. }]),
-    }
+    let [ZnodeOp::Create { flags, data, .. }] = &ops[..] else { return false };
+    flags & flags::EPHEMERAL != 0 && data.iter().all(|data| data.len() <= SMALL_BYTES_MAX)
 }
 
 fn response(request: &Request, result: Result<Vec<(String, Stat)>, (usize, Code)>) -> Response {
@@ -145,7 +141,10 @@ impl Worker<'_> {
     /// Executes writes and responds to them, unless several are rejected as a whole.
     async fn write(&mut self, frames: &[Box<Frame>], batch: &[Vec<ZnodeOp>]) -> Result<Result<(), Code>> {
         let session = &self.session;
-        let demand = Demand::new(Priority::Normal, 0).for_locks(is_for_locks(batch));
+        // That is how a client releases a lock. Whether it is one shows only in the state.
+        let is_delete = matches!(batch, [ops] if matches!(ops[..], [ZnodeOp::Delete { .. }]));
+        let priority = if is_delete { Priority::Exempt } else { Priority::Normal };
+        let demand = Demand::new(priority, 0).for_locks(is_delete || creates_lock(batch));
         let outcomes = match self
             .client
             .run(demand, |caller| async move { session.write(&caller, batch.to_vec()).await })

@@ -10,6 +10,7 @@
 //! It never reads a clock, draws a random number or waits. All its input is in the entry or in the
 //! tables.
 
+mod class;
 mod command;
 mod event;
 mod level;
@@ -49,6 +50,7 @@ mod versions;
 mod znode;
 
 pub use apply_batch::Batch;
+pub use class::Class;
 pub use command::{
     Acquire, AcquireSet, Annotation, ClaimOwner, ClaimRef, Command, Compact, Compare, Comparison,
     DeleteConfig, Expire, Guard, IfHeld, KeyTest, LockKind, LockMode, LockRef, Precondition, Proclaim,
@@ -74,8 +76,7 @@ pub use lease_record::LeaseRecord;
 pub use level::{FLOOR, LEVEL, Level};
 pub use locks::command::{LockCommand, Maintenance};
 pub use locks::hold::{Hold, HoldKind};
-pub use machine::Machine;
-pub use machine::SeededBugs;
+pub use machine::{Machine, SeededBugs};
 pub use meta::{Counters, Meta};
 pub use operating::{OperatingCommand, OperatingState};
 pub use outcome::{Applied, EndReason, Holder, Outcome, Rejection, StuckWait, Success, TxnResult};

@@ -14,11 +14,11 @@ use holdfast_core::domain::{
 use holdfast_core::{ConfigKey, LockName, LogTime, NamespaceName, SessionId};
 use serde::{Deserialize, Serialize};
 
+use crate::service::attempts::Effect;
 use crate::service::cluster::AsJson;
 use crate::service::forward::{Lane, Operation};
 use crate::service::read::StateAt;
 use crate::service::request::AccessRequest;
-use crate::service::route::Effect;
 use crate::service::secrets::{ValueVisitor, visit_entries};
 use crate::service::{Caller, LockInfo, PageRequest, Query, Result, Revised, Service};
 

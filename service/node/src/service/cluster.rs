@@ -16,9 +16,9 @@ use holdfast_storage::data_dir::OpenError;
 use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use crate::service::attempts::Effect;
 use crate::service::forward::{Lane, Operation};
 use crate::service::request::AccessRequest;
-use crate::service::route::Effect;
 use crate::service::status::api_id;
 use crate::service::{Caller, ClusterRefusal, Result, Revised, Service, ServiceError};
 

@@ -9,10 +9,10 @@ use holdfast_core::{ClaimId, FencingToken, Revision, SessionId};
 use serde::{Deserialize, Serialize};
 
 use crate::revoking::Revoked;
+use crate::service::attempts::Effect;
 use crate::service::force_log::ForceReleaseLog;
 use crate::service::forward::{Lane, Operation};
 use crate::service::request::AccessRequest;
-use crate::service::route::Effect;
 use crate::service::{Caller, ClusterRefusal, Result, Revised, Service, ServiceError};
 
 fn force_release_request(lock: &LockRef) -> AccessRequest<'static> {

@@ -7,10 +7,11 @@ use holdfast_core::access::{Actor, Need, Requester, Verb};
 use holdfast_core::domain::{Command, Hold, HoldKind, LockCommand, LockRef, Maintenance, ReplayKey, Success};
 use serde::{Deserialize, Serialize};
 
+use crate::service::attempts::Effect;
 use crate::service::forward::{Lane, Operation};
 use crate::service::read::StateAt;
 use crate::service::request::AccessRequest;
-use crate::service::route::{Effect, Executor};
+use crate::service::route::Executor;
 use crate::service::{Caller, LockInfo, Query, Result, Revised, Service, ServiceError};
 
 /// Returns the view of a hold at the replicated time `now`.

@@ -8,8 +8,8 @@ use holdfast_core::access::Requester;
 use holdfast_core::domain::{Command, Rejection, ReplayKey};
 use serde::{Deserialize, Serialize};
 
+use crate::service::attempts::Effect;
 use crate::service::forward::{Lane, Operation};
-use crate::service::route::Effect;
 use crate::service::{Caller, Result, Service, ServiceError};
 
 /// The hash of an idempotency key and its subject.

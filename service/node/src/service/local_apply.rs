@@ -8,10 +8,11 @@ use holdfast_core::access::Requester;
 use holdfast_core::domain::{Command, EtcdCommand, EtcdOp, EtcdTxn, Success};
 use serde::{Deserialize, Serialize};
 
+use crate::service::attempts::Effect;
 use crate::service::forward::{Lane, Operation};
 use crate::service::request::AccessRequest;
-use crate::service::route::{Effect, Executor};
-use crate::service::write::{Propose, is_release};
+use crate::service::route::Executor;
+use crate::service::write::Propose;
 use crate::service::{Caller, Result, Revised, Service, ServiceError};
 
 /// The timeout for applying an entry that the leader has applied.
@@ -35,8 +36,8 @@ impl Operation for ProposeForFollower {
         self.propose.lane()
     }
 
-    fn needs_preparation(&self, node: &Service) -> bool {
-        self.propose.needs_preparation(node)
+    fn lane_from(&self, node: &Service) -> Lane {
+        self.propose.lane_from(node)
     }
 
     async fn execute(&self, leader: &Service, requester: &Requester) -> Result<Self::Output> {
@@ -47,7 +48,6 @@ impl Operation for ProposeForFollower {
         // This is read after the leader has applied the entry, so it is at least the entry's index.
         let index = applied_index();
         leader.raft.announce_commit_to(self.follower, index);
-        leader.announce_release(&self.propose.command);
         Ok((applied, index))
     }
 }
@@ -67,12 +67,8 @@ impl Service {
 
             let written = self.route(caller, write.effect(), |executor| async move {
                 match executor {
-                    Executor::Local(_) => {
-                        let applied = self.call(caller, executor, &write.propose).await?;
-                        self.announce_release(&write.propose.command);
-                        // The leader has applied the entry already, so there is no index to wait for.
-                        Ok((applied, 0))
-                    }
+                    // The leader applies the entry before it responds, so there is no index to wait for.
+                    Executor::Local(_) => Ok((self.call(caller, executor, &write.propose).await?, 0)),
                     Executor::Remote { .. } => self.call(caller, executor, write).await,
                 }
             });
@@ -96,16 +92,6 @@ impl Service {
         let write = ProposeForFollower { propose: Propose::new(command, None), follower: self.node_id() };
         let (_, index) = self.on_leader_once(&write).await?;
         self.wait_applied(index).await
-    }
-
-    /// Sends the commit of a command to all followers at once, if it may have released a lock that has waiters there.
-    fn announce_release(&self, command: &Command) {
-        let deletes = |txn: &EtcdTxn| txn.ops().iter().any(|op| matches!(op, EtcdOp::Delete { .. }));
-        if is_release(command)
-            || matches!(command, Command::Etcd(EtcdCommand::Txn { txn, .. }) if deletes(txn))
-        {
-            self.raft.announce_commit();
-        }
     }
 
     /// Waits until this node has applied every write that was acknowledged before this call.

@@ -7,6 +7,7 @@
 mod acquire;
 mod ages;
 mod apis;
+mod attempts;
 mod authorization;
 mod backup;
 mod browse;

@@ -9,8 +9,8 @@ use holdfast_core::domain::{Command, OperatingCommand};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
+use crate::service::attempts::Effect;
 use crate::service::forward::{Lane, Operation};
-use crate::service::route::Effect;
 use crate::service::{AsJson, Caller, ClusterAdmin, ClusterRefusal, Result, Revised, Service, ServiceError};
 
 /// Tells a client why it gets no session, and until when.
@@ -110,7 +110,6 @@ impl Operation for Operate {
         let applied = applied.map_err(|error| ServiceError::of_proposal(error, false))?;
         applied.outcome?;
         tracing::warn!(command = ?self.command, "an administrator changed the operating state");
-        leader.raft.announce_commit();
         Ok(Revised { value: AsJson(leader.operating_view()), revision: applied.revision })
     }
 }

@@ -22,9 +22,10 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
 
+use crate::service::attempts::Effect;
 use crate::service::forward::{Lane, Operation, Tagged};
 use crate::service::request::AccessRequest;
-use crate::service::route::{Effect, Executor};
+use crate::service::route::Executor;
 use crate::service::{Caller, LockInfo, Result, Revised, Service, ServiceError, ValueVisitor};
 
 /// How long a node waits to apply the read index before it lets the leader execute the read.

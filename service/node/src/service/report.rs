@@ -12,8 +12,8 @@ use holdfast_core::access::{Policy, Requester};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
+use crate::service::attempts::Effect;
 use crate::service::forward::{Lane, Operation};
-use crate::service::route::Effect;
 use crate::service::{AccessAdmin, Result, Revised, Service};
 
 /// The rows that one node keeps.

@@ -4,9 +4,6 @@
 //! nothing, and after a lost response only if the operation is idempotent, by its id or by an idempotency key. When it has
 //! no contact with a leader, it tries once the one that gossip names.
 //!
-//! A rejection says that no attempt was applied. After a lost response, it is therefore passed on only if the earlier attempt
-//! can no longer execute: that one was bound to its term, and the rejection is from a later one.
-//!
 //! An isolated node keeps no request: it ends those in flight and does not wait for a leader, so that the client can try
 //! another node. A retired cluster still has its leader, which knows each outcome, so it ends only the waits for locks.
 
@@ -24,14 +21,10 @@ use holdfast_runtime::seeded_bugs::{self, SeededBug};
 use holdfast_runtime::serving::{Serving, Work};
 use tokio::time::Instant;
 
+use crate::service::attempts::{Attempts, Effect, Failure};
 use crate::service::forward::{NO_RESPONSE, Operation, Ping};
 use crate::service::{Caller, Result, Service, ServiceError};
 
-/// How long a request waits for a leader: longer than an election, and shorter than a client's timeout.
-const LEADER_TIMEOUT: Duration = Duration::from_millis(5_000);
-/// How long an idempotent request is retried after a lost response. Half of the time after which an ended id may be
-/// forgotten (`limits::TOMBSTONE_MS_MIN`), less what the last attempt may take.
-const REPLAY_TIMEOUT: Duration = Duration::from_millis(20_000);
 /// How long one attempt may take, besides its wait for a lock.
 pub(super) const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(10_000);
 /// How long a deposed leader may take to respond to a request that cannot be retried. After a leadership transfer it
@@ -43,19 +36,6 @@ const PING_TIMEOUT: Duration = Duration::from_millis(500);
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 /// The pause doubles up to this, because thousands of requests may wait for the same leader.
 const PAUSE_MAX: Duration = Duration::from_millis(400);
-
-/// The effect of executing a request twice.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Effect {
-    /// It changes nothing.
-    ReadOnly,
-    /// The second time changes nothing.
-    Idempotent,
-    /// It is idempotent, and waits for a lock until this instant.
-    WaitsUntil(Instant),
-    /// It must not be executed twice.
-    Once,
-}
 
 /// The leader that executes one attempt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -79,14 +59,6 @@ impl Executor {
             Self::Remote { term, .. } => term,
         }
     }
-}
-
-/// Returns whether an attempt that executes later gets the same error, or the error is no rejection at all.
-fn is_permanent(error: &ServiceError) -> bool {
-    if let ServiceError::Rejected(rejection) = error {
-        return matches!(**rejection, Rejection::ClaimEnded { .. } | Rejection::SessionExpired { .. });
-    }
-    matches!(error, ServiceError::RejectedUnderKey(_) | ServiceError::WaitTimeout)
 }
 
 /// Returns why a state has ended a request.
@@ -139,10 +111,7 @@ impl Service {
         Fut: Future<Output = Result<T>>,
     {
         let base = if let Effect::WaitsUntil(until) = effect { until } else { Instant::now() };
-        // An earlier attempt may have been applied, whatever a later one returns.
-        let mut lost_response = None;
-        // The last term in which such an attempt can still execute.
-        let mut pending_until = 0;
+        let mut attempts = Attempts::new(effect);
         let last_term = AtomicU64::new(0);
         let attempt = |executor: Executor| {
             last_term.store(executor.term(), Ordering::Relaxed);
@@ -154,7 +123,7 @@ impl Service {
         loop {
             let now = self.raft.status();
             if let Some(error) = self.unavailable() {
-                return Err(lost_response.unwrap_or(error));
+                return Err(attempts.or_unknown(error));
             }
 
             *caller.server() = None;
@@ -170,37 +139,16 @@ impl Service {
                 result => return result,
             };
 
-            // Only an error that changed nothing may always be retried. Once a response is lost, an error of a later attempt must
-            // not hide that the outcome is unknown.
-            let term = last_term.load(Ordering::Relaxed);
-            let timeout = if let ServiceError::NoLeader(_)
-            | ServiceError::ShuttingDown(_)
-            | ServiceError::Standby
-            | ServiceError::Unsupported = error
-            {
-                LEADER_TIMEOUT
-            } else if let ServiceError::OutcomeUnknown { detail, .. } = &error {
-                if seeded_bugs::active(SeededBug::UnknownReportedAsRefused) {
-                    self.check_open()?;
-                }
-                let waits_in_vain = matches!(effect, Effect::WaitsUntil(_)) && self.raft.stall().is_some();
-                if effect == Effect::Once || waits_in_vain || self.sends_clients_away() {
-                    return Err(lost_response.unwrap_or(error));
-                }
-                lost_response = Some(ServiceError::unknown(detail, true));
-                pending_until = pending_until.max(term);
-                REPLAY_TIMEOUT
-            } else if lost_response.is_some() && error.is_lack_of_capacity() {
-                REPLAY_TIMEOUT
-            } else {
-                // A denial and a retirement come before the replay lookup, so they say nothing about an earlier attempt either.
-                let is_undecided = error.denial_reason().is_some()
-                    || error.is_retired()
-                    || (term <= pending_until && !is_permanent(&error));
-                return Err(lost_response
-                    .filter(|_| is_undecided && effect != Effect::ReadOnly)
-                    .unwrap_or(error));
-            };
+            let is_unknown = matches!(error, ServiceError::OutcomeUnknown { .. });
+            if is_unknown && seeded_bugs::active(SeededBug::UnknownReportedAsRefused) {
+                self.check_open()?;
+            }
+            // The grant would not reach the state of a stalled node.
+            let waits_in_vain = matches!(effect, Effect::WaitsUntil(_)) && self.raft.stall().is_some();
+            let may_replay = is_unknown && !waits_in_vain && !self.sends_clients_away();
+            let Failure { error, retry_within } =
+                attempts.failed(error, last_term.load(Ordering::Relaxed), may_replay);
+            let Some(timeout) = retry_within else { return Err(error) };
 
             // The deadline is checked again after the pause: regaining the work permit takes time, and a late replay is unsafe.
             let may_retry = || Instant::now() < base + timeout;
@@ -211,7 +159,7 @@ impl Service {
                 .while_waiting(async move { tokio::time::timeout(pause, new_leader).await.is_ok() });
             let is_new = if may_retry() && !self.sends_clients_away() { paused.await.ok() } else { None };
             let Some(is_new) = is_new.filter(|_| may_retry()) else {
-                return Err(lost_response.unwrap_or(error));
+                return Err(error);
             };
             // A new leader is tried at once, and again soon: it may not serve yet.
             pause = if is_new { PAUSE_MIN } else { PAUSE_MAX.min(pause * 2) };

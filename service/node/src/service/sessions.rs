@@ -11,10 +11,10 @@ use holdfast_core::{Revision, SessionId};
 use serde::{Deserialize, Serialize};
 
 use crate::leases::Renewed;
+use crate::service::attempts::Effect;
 use crate::service::forward::{Lane, Operation};
 use crate::service::read::StateAt;
 use crate::service::request::AccessRequest;
-use crate::service::route::Effect;
 use crate::service::write::Propose;
 use crate::service::{Caller, PageRequest, Query, Result, Revised, Service, ServiceError};
 

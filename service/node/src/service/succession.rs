@@ -20,10 +20,10 @@ use holdfast_runtime::serving::Serving;
 use holdfast_succession::{check_no_unrecorded_successor, recorded_lease_ms};
 use serde::{Deserialize, Serialize};
 
+use crate::service::attempts::Effect;
 use crate::service::cluster::checked_cluster_id;
 use crate::service::forward::{Lane, Operation};
 use crate::service::request::AccessRequest;
-use crate::service::route::Effect;
 use crate::service::status::api_id;
 use crate::service::{
     AsJson, BackupReader, Caller, ClusterAdmin, ClusterRefusal, Result, Revised, Service, ServiceError,
@@ -330,7 +330,6 @@ impl Operation for Succeed {
                 .map_err(|error| ServiceError::of_proposal(error, self.effect() != Effect::Once))?
                 .outcome?;
             tracing::warn!(command = ?self.command, "the succession of this cluster has changed");
-            leader.raft.announce_commit();
         }
         Ok(leader.revised(AsJson(leader.succession_view())))
     }

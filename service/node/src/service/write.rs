@@ -12,9 +12,9 @@ use holdfast_runtime::seeded_bugs::{self, SeededBug};
 use holdfast_succession::NewLease;
 use serde::{Deserialize, Serialize};
 
+use crate::service::attempts::Effect;
 use crate::service::forward::{Lane, Operation};
 use crate::service::request::AccessRequest;
-use crate::service::route::Effect;
 use crate::service::{Caller, Result, Revised, Service, ServiceError};
 
 /// How long a claim of a lock that has waiters may wait to share its commit with another proposal.
@@ -60,31 +60,11 @@ impl Propose {
     }
 }
 
-/// Returns whether a command ends something by its id.
-pub(super) const fn is_release(command: &Command) -> bool {
-    matches!(
-        command,
-        Command::Release { .. }
-            | Command::EndSession { .. }
-            | Command::Lock(LockCommand::Forfeit { .. })
-            | Command::Etcd(EtcdCommand::RevokeLease { .. })
-    )
-}
-
 impl Operation for Propose {
     type Output = Revised<Success>;
 
     fn effect(&self) -> Effect {
-        // The id of a lease can be granted again, so a second revocation could end another lease.
-        let is_repeatable = is_release(&self.command) && !matches!(self.command, Command::Etcd(_));
-        if self.replay.is_some()
-            || is_repeatable
-            || matches!(
-                self.command,
-                Command::HoldLock { .. }
-                    | Command::Lock(LockCommand::Downgrade { .. } | LockCommand::Confirm { .. })
-            )
-        {
+        if self.replay.is_some() || self.command.class().is_repeatable {
             Effect::Idempotent
         } else {
             Effect::Once
@@ -98,15 +78,28 @@ impl Operation for Propose {
             // A small request can have a result of several megabytes.
             return Lane::Query;
         }
-        let is_urgent =
-            is_release(&self.command) || matches!(self.command, Command::Lock(LockCommand::Confirm { .. }));
-        if is_urgent { Lane::Release } else { Lane::Write }
+        // A confirmation and a downgrade are as small as a release, and other clients wait for them too.
+        let class = self.command.class();
+        if class.frees || (class.is_urgent && class.is_repeatable) { Lane::Release } else { Lane::Write }
     }
 
-    fn needs_preparation(&self, node: &Service) -> bool {
-        !node.raft.has_level_for(&self.command)
-            || matches!(self.command, Command::History(HistoryCommand::Release(_)))
-            || node.may_have_schema(&self.command) != Ok(false)
+    fn lane_from(&self, node: &Service) -> Lane {
+        // The leader has work to do before it can propose these.
+        let needs_preparation = || {
+            !node.raft.has_level_for(&self.command)
+                || matches!(self.command, Command::History(HistoryCommand::Release(_)))
+                || node.may_have_schema(&self.command) != Ok(false)
+        };
+        let lane = self.lane();
+        if lane != Lane::Write {
+            lane
+        } else if node.raft.class_of(&self.command).frees {
+            Lane::Release
+        } else if needs_preparation() {
+            Lane::Bulk
+        } else {
+            lane
+        }
     }
 
     async fn execute(&self, leader: &Service, requester: &Requester) -> Result<Revised<Success>> {
@@ -143,10 +136,7 @@ impl Service {
         replay: Option<ReplayKey>,
         effect: Effect,
     ) -> Result<Revised<Success>> {
-        // ZooKeeper clients read and watch on every node.
-        if matches!(command, Command::Tree(_))
-            || matches!(&command, Command::Release { claim } if self.waits.has_rival(claim))
-        {
+        if matches!(&command, Command::Release { claim } if self.waits.has_rival(claim)) {
             self.raft.announce_next_commit();
         }
 

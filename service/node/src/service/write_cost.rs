@@ -4,7 +4,6 @@ use holdfast_core::domain::{Command, WriteCost};
 use holdfast_core::limits::WRITTEN_BYTES_MAX;
 
 use crate::service::request::AccessRequest;
-use crate::service::write::is_release;
 use crate::service::{Caller, Result, Service, ServiceError};
 
 impl Service {
@@ -16,7 +15,7 @@ impl Service {
         };
         // A refused write counts too, so that repeating it is limited.
         let charged = bytes.as_ref().map_or_else(|_| command.sent_bytes(), |bytes| *bytes);
-        caller.permit.charge_write(charged, is_release(command)).await?;
+        caller.permit.charge_write(charged, || self.raft.class_of(command).frees).await?;
         bytes.map(drop)
     }
 

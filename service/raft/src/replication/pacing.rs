@@ -33,18 +33,6 @@ pub(crate) struct ApplyLoad {
 }
 
 impl ApplyLoad {
-    pub(crate) fn is_background(command: &Command) -> bool {
-        let command = command.inner();
-        matches!(
-            command,
-            Command::Compact(_)
-                | Command::Expire(_)
-                | Command::History(
-                    HistoryCommand::Trim(_) | HistoryCommand::Erase(_) | HistoryCommand::Convert { .. }
-                )
-        ) || matches!(command, Command::Tree(tree) if tree.action == TreeAction::DeleteContainers)
-    }
-
     pub(crate) fn count_changes(&mut self, events: &[Event]) {
         let is_change =
             |event: &&Event| matches!(event.change, Change::ConfigPut { .. } | Change::ConfigDeleted { .. });

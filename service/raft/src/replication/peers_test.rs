@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use holdfast_core::domain::{
-    Command, HistoryCommand, KeyFingerprint, Precondition, Proposal, PutConfig, Settings, Trim,
+    Command, EtcdCommand, EtcdOp, EtcdPut, EtcdTxn, HistoryCommand, KeyFingerprint, KeySpan, Precondition,
+    Proposal, PutConfig, Settings, TreeAction, TreeCommand, Trim, ZnodeOp,
 };
-use holdfast_core::{ConfigKey, LogTime, Member, NamespaceName, NodeId, Revision};
+use holdfast_core::{ConfigKey, LogTime, Member, NamespaceName, NodeId, Revision, SessionId};
 use holdfast_peer::{
     CallChannel, Channel, FileSpec, Hello, PeerIdentity, PeerMetrics, PeerPool, PeerService as _,
 };
@@ -19,7 +20,7 @@ use openraft::storage::RaftSnapshotBuilder as _;
 use tempfile::TempDir;
 use tokio_util::sync::CancellationToken;
 
-use crate::RaftConfig;
+use crate::handle::IN_FLIGHT_MAX;
 use crate::replication::network::{KIND_APPEND, KIND_PRE_VOTE, SnapshotHeader, decode_response};
 use crate::replication::peers::RaftPeers;
 use crate::snapshots::SnapshotFiles;
@@ -28,7 +29,7 @@ use crate::types::{
     AppendEntriesRequest, AppendEntriesResponse, Entry, Payload, ProposalBytes, SnapshotResponse, Vote,
     VoteRequest, VoteResponse, log_id,
 };
-use crate::{Handle, ProposeError, RaftCounters, codec, start};
+use crate::{Handle, ProposeError, RaftConfig, RaftCounters, codec, start};
 
 fn heartbeat(term: u64, matching: Option<u64>) -> AppendEntriesRequest {
     let leader = NodeId::new(7).unwrap();
@@ -219,6 +220,71 @@ async fn a_proposal_of_another_term_is_not_appended() {
     assert_eq!((stale.map(drop), current.map(drop)), (Err(ProposeError::NotLeading), Ok(())));
     assert_eq!(handle.applied().index, Some(before + 1));
     handle.shutdown().await;
+}
+
+#[tokio::test]
+async fn an_overloaded_leader_admits_the_releases_of_every_protocol() {
+    let dir = TempDir::new().unwrap();
+    let (_peers, handle) = follower(&dir).await;
+    handle.initialize(Member::default()).await.unwrap();
+    handle.wait_for_leadership(|now| now.leading.is_some()).await;
+    let found = Command::Found { cluster_id: "c".to_owned(), history_id: 1, settings: Settings::default() };
+    let namespace = NamespaceName::default_namespace;
+    let etcd = |op| Command::Etcd(EtcdCommand::Txn { namespace: namespace(), txn: EtcdTxn::of(op) });
+    let put = |key, lease| {
+        etcd(EtcdOp::Put(EtcdPut {
+            key: ConfigKey::new(key).unwrap(),
+            value: Some(Bytes::new()),
+            lease: Some(lease),
+            prev_kv: false,
+        }))
+    };
+    let delete =
+        |key: &'static str| etcd(EtcdOp::Delete { span: KeySpan::single(key.into()), prev_kv: false });
+    let lease = Command::Etcd(EtcdCommand::GrantLease { id: 7, ttl_ms: 60_000 });
+    for command in [found, lease, put("/lock", 7), put("/plain", 0)] {
+        handle.propose(command, None).await.unwrap().outcome.unwrap();
+    }
+    let delete_znode = |path: &str| {
+        let requests = vec![vec![ZnodeOp::Delete { path: path.to_owned(), version: -1 }]];
+        let action =
+            TreeAction::Write { session: 1, connection: Revision::ZERO, identities: Vec::new(), requests };
+        Command::Tree(TreeCommand { namespace: namespace(), unix_ms: 0, action })
+    };
+
+    let taken = handle.inner.in_flight.acquire_many(u32::try_from(IN_FLIGHT_MAX).unwrap()).await.unwrap();
+    for ordinary in [put("/lock", 7), delete("/plain"), delete_znode("/plain")] {
+        assert_eq!(handle.propose(ordinary, None).await.map(drop), Err(ProposeError::Overloaded));
+    }
+    for release in [delete_znode("/lock"), delete("/lock"), Command::EndSession { id: SessionId::lease(7) }] {
+        assert_eq!(handle.propose(release, None).await.map(drop), Ok(()));
+    }
+    drop(taken);
+    handle.shutdown().await;
+}
+
+#[tokio::test]
+async fn a_job_of_the_leader_is_bound_to_its_term_and_dropped_at_its_end() {
+    let dir = TempDir::new().unwrap();
+    let (_peers, handle) = follower(&dir).await;
+    let (started, mut terms) = tokio::sync::mpsc::unbounded_channel();
+    let jobs = handle.while_leading(|leader| {
+        let running = scopeguard::guard(started.clone(), |ended| ended.send(None).unwrap());
+        async move {
+            running.send(Handle::bound_term().filter(|term| *term == leader.term.0)).unwrap();
+            std::future::pending::<()>().await;
+        }
+    });
+    let test = async {
+        handle.initialize(Member::default()).await.unwrap();
+        assert_eq!(terms.recv().await, Some(Some(handle.status().term)));
+        handle.shutdown().await;
+        assert_eq!(terms.recv().await, Some(None));
+    };
+    tokio::select! {
+        () = jobs => panic!("it never returns"),
+        done = tokio::time::timeout(Duration::from_secs(60), test) => done.unwrap(),
+    }
 }
 
 #[tokio::test]

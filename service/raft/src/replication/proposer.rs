@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::UNIX_EPOCH;
 
 use bytes::Bytes;
-use holdfast_core::domain::Applied;
+use holdfast_core::domain::{Applied, Class};
 use holdfast_runtime::batch_window::{BatchLimits, BatchWindow};
 use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::errors::{ClientWriteError, Fatal};
@@ -47,15 +47,6 @@ pub(crate) struct Proposer {
     rate: RevisionRate,
     /// Notified when a proposal is queued.
     pub(crate) queued: Notify,
-}
-
-/// The priority of a proposal in the queue.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum ProposalPriority {
-    /// Before new work, because it frees something that other clients may be waiting for.
-    High,
-    /// In order of arrival.
-    Normal,
 }
 
 /// Invariant: proposals are queued only while a task is about to take them.
@@ -101,17 +92,14 @@ impl Proposer {
         self: &Arc<Self>,
         raft: &HoldfastRaft,
         proposal: Bytes,
-        priority: ProposalPriority,
+        class: Class,
         term: u64,
     ) -> PendingProposal<'_> {
         let (sender, response) = oneshot::channel();
         let mut queue = self.queue.lock();
         let ticket = queue.next_ticket;
         queue.next_ticket += 1;
-        let lane = match priority {
-            ProposalPriority::High => &mut queue.high,
-            ProposalPriority::Normal => &mut queue.normal,
-        };
+        let lane = if class.is_urgent { &mut queue.high } else { &mut queue.normal };
         let bytes = proposal.len();
         lane.push_back(QueuedProposal { ticket, proposal, term, response: sender });
         queue.bytes += bytes;

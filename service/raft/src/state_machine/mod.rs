@@ -373,7 +373,7 @@ impl StateMachine {
                 }
                 (_, None) => ApplyResponse::Nothing,
                 (_, Some(proposal)) => {
-                    if ApplyLoad::is_background(&proposal.command) {
+                    if proposal.command.class().is_background {
                         background_since.get_or_insert_with(Instant::now);
                     } else {
                         load.client_entries += 1;

@@ -47,7 +47,6 @@ impl Rivals {
             return false;
         }
         let applied = Box::pin(self.raft.operate(Command::Operate(command))).await;
-        self.raft.announce_commit();
         let applied = applied
             .inspect_err(|error| tracing::debug!(%error, ?command, "cannot change the operating state yet"));
         applied.is_ok_and(|applied| applied.outcome.is_ok())

@@ -2,6 +2,7 @@
 
 mod access;
 mod claims;
+mod class;
 mod config;
 mod earlier;
 mod earlier_compaction;

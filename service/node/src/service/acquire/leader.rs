@@ -6,9 +6,9 @@ use holdfast_core::domain::{ClaimRef, Command, Rejection, Success, WaitRef};
 use serde::{Deserialize, Serialize};
 
 use crate::service::acquire::ended;
+use crate::service::attempts::Effect;
 use crate::service::forward::{Lane, Operation};
 use crate::service::request::AccessRequest;
-use crate::service::route::Effect;
 use crate::service::write::QUEUED_CLAIM_DELAY_MAX;
 use crate::service::{Acquired, Acquisition, Positions, Result, Revised, Service, ServiceError, Tokens};
 

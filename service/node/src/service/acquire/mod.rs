@@ -27,9 +27,10 @@ use tokio::time::Instant;
 
 pub(super) use self::leader::{DropWait, EndWait, Enqueue, RenewWait, Requeue};
 use self::leader::{OpenRequest, WaitProgress};
+use crate::service::attempts::Effect;
 use crate::service::read::StateAt;
 use crate::service::request::AccessRequest;
-use crate::service::route::{Effect, Executor};
+use crate::service::route::Executor;
 use crate::service::{Caller, Result, Revised, Service, ServiceError};
 use crate::waits::{RENEW_PERIOD, Waiter};
 

@@ -17,8 +17,8 @@ use holdfast_runtime::scheduling::next_tick;
 use serde::{Deserialize, Serialize};
 
 use super::Api;
+use crate::service::attempts::Effect;
 use crate::service::forward::{Lane, Operation};
-use crate::service::route::Effect;
 use crate::service::status::api_id;
 use crate::service::{Result, Service};
 

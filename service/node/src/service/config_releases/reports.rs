@@ -5,10 +5,10 @@ use holdfast_core::access::{Checked, Need, Requester, Resource, Verb, authorize}
 use holdfast_core::{NamespaceName, Revision};
 use serde::{Deserialize, Serialize};
 
+use crate::service::attempts::Effect;
 use crate::service::cluster::AsJson;
 use crate::service::forward::{Lane, Operation};
 use crate::service::read::ReadIndex;
-use crate::service::route::Effect;
 use crate::service::{Caller, Result, Service, ServiceError};
 
 impl Service {

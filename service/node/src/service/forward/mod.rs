@@ -38,11 +38,11 @@ pub(super) use self::batching::Lane;
 use self::batching::LeaderLink;
 use self::receipts::Receipts;
 use self::serve::Remainders;
-use crate::service::route::{Effect, Executor};
-use crate::service::{Caller, Result, Service, ServiceError};
+use crate::service::attempts::Effect;
+use crate::service::route::Executor;
 use crate::service::{
-    acquire, browse, cluster, etcd, force, history, holds, kv, locks, namespaces, prefix, read, report,
-    schema, sessions, write,
+    Caller, Result, Service, ServiceError, acquire, browse, cluster, etcd, force, history, holds, kv, locks,
+    namespaces, prefix, read, report, schema, sessions, write,
 };
 
 pub(super) const NO_RESPONSE: &str = "the request was forwarded to the leader, but no response arrived";
@@ -68,9 +68,9 @@ pub(super) trait Operation: Tagged {
 
     fn lane(&self) -> Lane;
 
-    /// Returns whether the leader has work to do before it can propose it, as far as this node can tell.
-    fn needs_preparation(&self, _node: &Service) -> bool {
-        false
+    /// Returns its lane, where that also depends on the state of the node that forwards it.
+    fn lane_from(&self, _node: &Service) -> Lane {
+        self.lane()
     }
 
     fn execute(
@@ -295,10 +295,8 @@ impl Service {
         match executor {
             Executor::Local(_) => operation.execute(self, caller.requester()).await,
             Executor::Remote { node, term, .. } => {
-                let mut lane = operation.lane();
-                if lane == Lane::Write && operation.needs_preparation(self) {
-                    lane = Lane::Bulk;
-                } else if caller.permit.demand.is_for_locks {
+                let mut lane = operation.lane_from(self);
+                if caller.permit.demand.is_for_locks {
                     lane = lane.for_locks();
                 }
                 if seeded_bugs::active(SeededBug::LocksShareWriteLane) {

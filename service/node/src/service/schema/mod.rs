@@ -14,9 +14,9 @@ use holdfast_error::Violation;
 use holdfast_schema::Document;
 use serde::{Deserialize, Serialize};
 
+use crate::service::attempts::Effect;
 use crate::service::read::StateAt;
 use crate::service::request::AccessRequest;
-use crate::service::route::Effect;
 use crate::service::write::Propose;
 use crate::service::{Caller, Query, Result, Revised, Service, ServiceError};
 
