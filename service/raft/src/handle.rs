@@ -6,8 +6,7 @@ use std::time::{Duration, Instant};
 
 use holdfast_core::access::Policy;
 use holdfast_core::domain::{
-    Applied, Class, Command, EtcdCommand, Fault, HistoryCommand, LockCommand, Proposal, ReplayKey,
-    TreeAction, TreeCommand, View,
+    Applied, Class, Command, EtcdCommand, Fault, Proposal, ReplayKey, View,
 };
 use holdfast_core::{LeaderId, LogTime, NodeId, Revision, limits};
 use holdfast_peer::PeerPool;

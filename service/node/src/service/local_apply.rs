@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use holdfast_core::NodeId;
 use holdfast_core::access::Requester;
-use holdfast_core::domain::{Command, EtcdCommand, EtcdOp, EtcdTxn, Success};
+use holdfast_core::domain::{Command, Success};
 use serde::{Deserialize, Serialize};
 
 use crate::service::attempts::Effect;

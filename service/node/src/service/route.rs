@@ -13,7 +13,6 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use holdfast_core::access::Requester;
-use holdfast_core::domain::Rejection;
 use holdfast_core::{LeaderId, NodeId};
 use holdfast_error::REMOVED;
 use holdfast_raft::{Handle, ProposeError, ReadError, Status};

@@ -16,9 +16,9 @@ use holdfast_core::{ConfigKey, NamespaceName, Revision};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
+use super::attempts::Effect;
 use super::read::StateAt;
 use super::request::AccessRequest;
-use super::route::Effect;
 use super::write::Propose;
 use super::{Caller, Query, ReadMode, Result, Revised, Service, ServiceError};
 

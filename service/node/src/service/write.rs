@@ -5,8 +5,8 @@ use std::time::Duration;
 use holdfast_core::Revision;
 use holdfast_core::access::{Actor, Requester};
 use holdfast_core::domain::{
-    Command, DeleteConfig, EtcdCommand, Guard, HistoryCommand, LockCommand, LockRef, Precondition, PutConfig,
-    Rejection, ReplayKey, RollbackConfig, Success, TxnOp,
+    Command, DeleteConfig, Guard, HistoryCommand, LockRef, Precondition, PutConfig, Rejection, ReplayKey,
+    RollbackConfig, Success, TxnOp,
 };
 use holdfast_runtime::seeded_bugs::{self, SeededBug};
 use holdfast_succession::NewLease;

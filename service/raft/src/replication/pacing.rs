@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use holdfast_core::domain::{Change, Command, Event, HistoryCommand, TreeAction};
+use holdfast_core::domain::{Change, Event};
 
 use crate::Handle;
 

@@ -44,9 +44,10 @@ mod txn;
 mod versions;
 mod views;
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use proptest::test_runner::{Config as ProptestConfig, RngSeed};
-use std::collections::BTreeMap;
 
 use crate::domain::invariants::check;
 use crate::domain::{
