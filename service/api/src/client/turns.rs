@@ -13,12 +13,12 @@ use std::{
     time::Duration,
 };
 
-use tokio::{sync::watch, time::Instant};
+use tokio::sync::watch;
 
 use crate::{
     ErrorCode, Problem,
-    client::{ClientError, claims::LockTarget, holds::undecided},
-    error::{Applied, StuckView},
+    client::{ClientError, claims::LockTarget, wait::Wait},
+    error::StuckView,
 };
 
 /// The longest pause after `would-deadlock`. The cycle may also end outside this process.
@@ -61,6 +61,7 @@ impl SessionUser {
 pub(super) struct SessionTurn {
     users: SessionUsers,
     id: u128,
+    changes: watch::Receiver<Vec<SessionUser>>,
     /// Whether it stays listed after it is dropped.
     is_kept: bool,
 }
@@ -130,7 +131,7 @@ impl SessionUsers {
             stuck_on: Vec::new(),
         };
         self.list.send_modify(|users| users.push(user));
-        SessionTurn { users: self.clone(), id, is_kept: false }
+        SessionTurn { users: self.clone(), id, changes: self.list.subscribe(), is_kept: false }
     }
 
     pub(super) fn has_holder(&self) -> bool {
@@ -143,41 +144,20 @@ impl SessionUsers {
 }
 
 impl SessionTurn {
-    /// Sends the claim when it is first in line, and again for as long as only other users of the session are in its way.
-    /// `send` gets the rest of the wait.
-    pub(super) async fn take<T, F>(
-        &self,
-        wait: Duration,
-        send: impl Fn(Duration) -> F,
-    ) -> Result<T, ClientError>
-    where
-        F: Future<Output = Result<T, ClientError>>,
-    {
-        let began = Instant::now();
-        let mut changes = self.users.list.subscribe();
-        let mut left = wait;
-        let mut may_exist = false;
-        let error = loop {
-            if self.may_send(&changes.borrow_and_update(), wait) {
-                let error = match send(left).await {
-                    Ok(granted) => return Ok(granted),
-                    Err(error) => error,
-                };
-                if !self.waits_for_others(&error) {
-                    break error;
-                }
-                may_exist |= error.applied() != Applied::No;
-            }
-            let pause = RETRY_PERIOD.min(wait.saturating_sub(began.elapsed()));
+    /// Waits until its claim is first in line, and updates `wait`. A claim that `was_rejected` first waits for a change.
+    pub(super) async fn wait(&mut self, wait: &mut Wait, mut was_rejected: bool) -> Result<(), ClientError> {
+        // A change during the rejected request ends the first pause at once.
+        while std::mem::take(&mut was_rejected) || !self.may_send(wait.is_try()) {
+            wait.update();
             // Without a change, it is time to try again too.
-            let _ = tokio::time::timeout(pause, changes.changed()).await;
-            left = wait.saturating_sub(began.elapsed());
-            if left < Duration::from_millis(1) {
-                let code = if wait.is_zero() { ErrorCode::LockHeld } else { ErrorCode::WaitTimeout };
-                break Problem::new(code, "another task of the session is ahead").into();
+            let _ = tokio::time::timeout(RETRY_PERIOD.min(wait.left), self.changes.changed()).await;
+            wait.update();
+            if wait.is_over() {
+                let code = if wait.is_try() { ErrorCode::LockHeld } else { ErrorCode::WaitTimeout };
+                return Err(Problem::new(code, "another task of the session is ahead").into());
             }
-        };
-        Err(if may_exist { undecided(error) } else { error })
+        }
+        Ok(())
     }
 
     /// Returns the flag that the calls of this acquire set once its claim is queued.
@@ -207,11 +187,13 @@ impl SessionTurn {
         users.iter().position(|user| user.id == self.id).expect("a turn is listed until it is dropped")
     }
 
-    fn may_send(&self, users: &[SessionUser], wait: Duration) -> bool {
+    fn may_send(&mut self, is_try: bool) -> bool {
+        self.changes.mark_unchanged();
+        let users = &self.users.list.borrow()[..];
         let (earlier, rest) = users.split_at(self.position(users));
         rest[0].targets.iter().all(|target| {
             let mut ahead = earlier.iter().filter(|other| !other.is_held() && other.targets.contains(target));
-            if wait.is_zero() {
+            if is_try {
                 // The lock may have room for both, and the server keeps the order of the claims that it has.
                 let is_behind =
                     |other: &SessionUser| rest[0].is_exclusive && other.is_queued.load(Ordering::Relaxed);
@@ -225,7 +207,7 @@ impl SessionTurn {
     }
 
     /// Records the cycle of a `would-deadlock`, and returns whether it lacks the caller's own locks.
-    fn waits_for_others(&self, error: &ClientError) -> bool {
+    pub(super) fn waits_for_others(&self, error: &ClientError) -> bool {
         let ClientError::Problem(problem) = error else { return false };
         if problem.code() != ErrorCode::WouldDeadlock {
             return false;
