@@ -155,5 +155,6 @@ verify:
 
 verify-rust:
 	@cargo clippy $(SELECTION) --all-targets -- -D warnings
+	@cargo clippy -p holdfast --no-default-features --locked -- -D warnings
 	@RUSTDOCFLAGS='-D warnings' cargo doc -p holdfast-api -p holdfast-crds --all-features --locked --no-deps --document-private-items
 	@cargo build $(SELECTION) --bins

@@ -3,9 +3,12 @@
 //! `docs/internals/architecture.md` shows the crates below this one.
 
 pub mod cli;
+#[cfg(feature = "server")]
 #[doc(hidden)]
 pub mod server;
+#[cfg(feature = "server")]
 mod systemd;
+#[cfg(feature = "server")]
 mod telemetry;
 
 #[doc(hidden)]

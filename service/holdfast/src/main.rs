@@ -4,6 +4,7 @@ use std::process::ExitCode;
 
 /// A node allocates for every request, entry and row, on all its threads. The system allocator would take a
 /// quarter of its CPU time.
+#[cfg(feature = "server")]
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

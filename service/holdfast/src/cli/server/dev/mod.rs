@@ -23,8 +23,8 @@ use holdfast_node::Node;
 use holdfast_runtime::exit::{ExitReason, Fatal};
 
 use self::ports::NodePorts;
-use crate::cli::banner::{self, BannerNode, DataLocation};
-use crate::cli::secure_files::SecureFiles;
+use crate::cli::server::banner::{self, BannerNode, DataLocation};
+use crate::cli::server::secure_files::SecureFiles;
 use crate::server::{self, Listeners};
 use crate::telemetry;
 
@@ -40,7 +40,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The flags of `holdfast dev`.
 #[derive(Debug, Clone, Args)]
-pub(super) struct DevArgs {
+pub(crate) struct DevArgs {
     /// Number of nodes: 1, 3 or 5
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = node_count)]
     nodes: u16,

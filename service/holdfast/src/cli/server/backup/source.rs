@@ -14,13 +14,13 @@ use tokio::runtime::Runtime;
 
 /// The flags of the commands that read a backup.
 #[derive(Debug, Args)]
-pub(in crate::cli) struct SourceArgs {
+pub(in crate::cli::server) struct SourceArgs {
     /// age identity file that decrypts the backup; may be repeated
     #[arg(long, value_name = "PATH")]
     identity_file: Vec<PathBuf>,
     /// Fail unless the stored backup has this SHA-256
     #[arg(long, value_name = "HEX", value_parser = sha256)]
-    pub(in crate::cli) sha256: Option<String>,
+    pub(in crate::cli::server) sha256: Option<String>,
 }
 
 fn sha256(text: &str) -> Result<String, &'static str> {
@@ -30,18 +30,18 @@ fn sha256(text: &str) -> Result<String, &'static str> {
 
 impl SourceArgs {
     /// Reads the identity files.
-    pub(in crate::cli) fn identities(&self) -> Result<Identities, Fatal> {
+    pub(in crate::cli::server) fn identities(&self) -> Result<Identities, Fatal> {
         Identities::read(&self.identity_file)
     }
 }
 
 /// Returns the location that an argument names, if it is an `s3://` URL.
-pub(in crate::cli) fn location(file: &Path) -> Result<Option<Location>, Fatal> {
+pub(in crate::cli::server) fn location(file: &Path) -> Result<Option<Location>, Fatal> {
     file.to_str().filter(|text| text.starts_with("s3://")).map(Location::parse).transpose()
 }
 
 /// The origin of a stored backup.
-pub(in crate::cli) enum Source {
+pub(in crate::cli::server) enum Source {
     Input,
     File(File),
     /// The copy of a pipe.
@@ -51,7 +51,7 @@ pub(in crate::cli) enum Source {
 
 impl Source {
     /// Opens the object at `location`, or else `file`.
-    pub(in crate::cli) fn open(file: &Path, location: Option<Location>) -> io::Result<Self> {
+    pub(in crate::cli::server) fn open(file: &Path, location: Option<Location>) -> io::Result<Self> {
         let Some(location) = location else { return File::open(file).map(Self::File) };
         let runtime = runtime().map_err(io::Error::other)?;
         let store = runtime.block_on(Box::pin(Store::open(location))).map_err(io::Error::other)?;
@@ -59,7 +59,10 @@ impl Source {
     }
 
     /// Like [`Self::open`] for a backup that is read twice. A pipe, or `-`, is copied to an encrypted temporary file.
-    pub(in crate::cli) fn open_rereadable(file: &Path, location: Option<Location>) -> io::Result<Self> {
+    pub(in crate::cli::server) fn open_rereadable(
+        file: &Path,
+        location: Option<Location>,
+    ) -> io::Result<Self> {
         let mut source = if file == Path::new("-") { Self::Input } else { Self::open(file, location)? };
         let is_pipe = match &mut source {
             Self::Input => true,
@@ -78,7 +81,7 @@ impl Source {
     }
 
     /// Returns the stored bytes from their start, and their number if it is known.
-    pub(in crate::cli) fn read(&self) -> io::Result<(Box<dyn Read>, Option<u64>)> {
+    pub(in crate::cli::server) fn read(&self) -> io::Result<(Box<dyn Read>, Option<u64>)> {
         match self {
             Self::Input => Ok((Box::new(output::stdin()), None)),
             Self::File(file) => {

@@ -11,7 +11,7 @@ use holdfast_api::path;
 use holdfast_cli::shell_word;
 use serde_json::json;
 
-use crate::cli::secure_files::SecureFiles;
+use crate::cli::server::secure_files::SecureFiles;
 
 /// The TTL of the example lock: long enough to try the next requests, and short enough to start over.
 const TTL_SECONDS: u64 = 30;

@@ -11,7 +11,7 @@ use holdfast_storage::data_dir::IDENTITY_RECORD;
 use holdfast_storage::snapshot_store::MANIFEST_RECORD;
 
 /// The version, and a line for each format.
-pub(super) fn version_and_formats() -> &'static str {
+pub(crate) fn version_and_formats() -> &'static str {
     // clap needs a `'static` string.
     static TEXT: LazyLock<String> = LazyLock::new(text);
     &TEXT

@@ -13,8 +13,8 @@ use holdfast_core::domain::RestoreKind;
 use holdfast_restore::{EtcdSummary, Restoration, RestoreError, RestoreRequest, RestoreStage, restore};
 use holdfast_runtime::exit::{ExitReason, Fatal};
 
-use crate::cli::backup::source::{self, Source, SourceArgs};
-use crate::cli::new_cluster::NewClusterArgs;
+use crate::cli::server::backup::source::{self, Source, SourceArgs};
+use crate::cli::server::new_cluster::NewClusterArgs;
 
 /// The flags of `holdfast restore`.
 #[derive(Debug, Args)]
@@ -24,7 +24,7 @@ use crate::cli::new_cluster::NewClusterArgs;
   holdfast restore nightly.backup --data-dir /var/lib/holdfast --quiet-period 2m --force --name n1
   holdfast restore etcd-snapshot.db --data-dir /var/lib/holdfast --move
   holdfast restore s3://backups/nightly.backup --identity-file key.txt --data-dir data")]
-pub(super) struct RestoreArgs {
+pub(crate) struct RestoreArgs {
     /// Backup or etcd snapshot, which may be gzipped: a file, an s3:// URL, or - for standard input. A pipe is first copied to
     /// TMPDIR, and so is an etcd snapshot that is to be encrypted
     #[arg(value_name = "FILE")]

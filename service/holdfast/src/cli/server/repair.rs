@@ -37,7 +37,7 @@ RocksDB's latest changes to its list of files, and no data: the node recovers fr
 #[command(after_help = "Examples:
   holdfast repair --data-dir /var/lib/holdfast
   holdfast repair --data-dir /var/lib/holdfast --force")]
-pub(super) struct RepairArgs {
+pub(crate) struct RepairArgs {
     /// Data directory of the stopped node
     #[arg(long, value_name = "PATH")]
     data_dir: PathBuf,

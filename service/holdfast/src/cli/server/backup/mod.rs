@@ -21,9 +21,9 @@ use holdfast_restore::{BackupError, BackupItem, BackupSummary, Manifest, Restore
 use holdfast_runtime::exit::{ExitReason, Fatal};
 use serde::Serialize;
 
-use crate::cli::backup::sink::{BackupSink, failed};
-use crate::cli::backup::source::{Source, SourceArgs};
-use crate::cli::restore;
+use crate::cli::server::backup::sink::{BackupSink, failed};
+use crate::cli::server::backup::source::{Source, SourceArgs};
+use crate::cli::server::restore;
 
 /// The operation that error messages name.
 const OPERATION: &str = "back up the cluster";
@@ -31,7 +31,7 @@ const OPERATION: &str = "back up the cluster";
 /// The flags of `holdfast backup`.
 #[derive(Debug, Args)]
 #[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
-pub(super) struct BackupArgs {
+pub(crate) struct BackupArgs {
     /// File or s3:// URL to write, or - for standard output. Below a URL that ends with a
     /// slash, the backup gets a new name
     #[arg(value_name = "FILE", required = true)]

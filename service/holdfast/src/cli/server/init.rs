@@ -9,14 +9,14 @@ use holdfast_cli::{output, shell_word};
 use holdfast_runtime::exit::{ExitReason, Fatal};
 use holdfast_runtime::pki;
 
-use crate::cli::secure_files::{NODE_NAME, SecureFiles};
+use crate::cli::server::secure_files::{NODE_NAME, SecureFiles};
 
 /// The flags of `holdfast init`.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   holdfast init /etc/holdfast n1.example.org n2.example.org n3.example.org
   holdfast init /etc/holdfast n4.example.org")]
-pub(super) struct InitArgs {
+pub(crate) struct InitArgs {
     /// Folder for the files. It is created if needed
     #[arg(value_name = "DIR")]
     dir: PathBuf,

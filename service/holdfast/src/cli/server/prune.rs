@@ -13,7 +13,7 @@ use holdfast_storage::data_dir::{delete_kept, kept_data};
 #[command(after_help = "Examples:
   holdfast prune --data-dir /var/lib/holdfast/data
   holdfast prune --data-dir /var/lib/holdfast/data --yes")]
-pub(super) struct PruneArgs {
+pub(crate) struct PruneArgs {
     /// Data directory of the node, which may be running
     #[arg(long, env = "HOLDFAST_DATA_DIR", value_name = "PATH")]
     data_dir: PathBuf,

@@ -10,9 +10,9 @@ use holdfast_restore::{RestoreError, RestoreRequest, Survivor, earlier_rebuild};
 use holdfast_runtime::exit::{ExitReason, Fatal};
 use holdfast_storage::data_dir::{self, NodeIdentity, Occupant};
 
-use crate::cli::backup::source::SourceArgs;
-use crate::cli::new_cluster::NewClusterArgs;
-use crate::cli::restore::{exit_reason, restore_file};
+use crate::cli::server::backup::source::SourceArgs;
+use crate::cli::server::new_cluster::NewClusterArgs;
+use crate::cli::server::restore::{exit_reason, restore_file};
 
 /// The flags of `holdfast recover`.
 #[derive(Debug, Args)]
@@ -20,7 +20,7 @@ use crate::cli::restore::{exit_reason, restore_file};
   holdfast recover --data-dir /var/lib/holdfast/data
   holdfast recover --data-dir /var/lib/holdfast/data --cluster-id 7f3a9c0e5b1d4e62a8c4f0b2d6e8a1c3
   holdfast recover --data-dir /var/lib/holdfast/data --cluster-id 7f3a9c0e5b1d4e62a8c4f0b2d6e8a1c3 --set-aside")]
-pub(super) struct RecoverArgs {
+pub(crate) struct RecoverArgs {
     #[command(flatten)]
     cluster: NewClusterArgs,
     /// ID of the old cluster. It confirms that all of its members are stopped for good. Without
