@@ -1,6 +1,7 @@
 //! One Holdfast node, independent of the protocol that its clients use.
 //!
-//! [`Node`] starts and stops it. Front ends call its [`Service`](service::Service), and depend on no crate below this one.
+//! [`Node`] starts and stops it. Front ends call its [`Service`](service::Service), and reach the crates below this one
+//! only through it.
 
 mod access_mode;
 mod applied;
@@ -11,10 +12,10 @@ mod node;
 mod ports;
 mod ready;
 mod revoking;
+mod scrape;
 pub mod service;
 mod tasks;
 mod waits;
-mod warnings;
 
 pub use holdfast_auth as auth;
 pub use holdfast_config as config;

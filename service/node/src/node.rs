@@ -98,7 +98,7 @@ impl Node {
                 .await
                 .map_err(|error| Fatal::new(error.exit, format!("{}; {KEY_FILE_ADVICE}", error.reason)))?;
         let tls = Tls::follow(config.access.mode, config.tls.as_ref(), &mut loops).await?;
-        let readable_secrets = crate::warnings::readable_secrets(&config).into();
+        let readable_secrets = crate::service::warnings::readable_secrets(&config).into();
         let audit = Arc::new(Audit::start(&config.name, &config.access)?);
         let data = open_data(&config, Keys::new(encryption_keys)).await?;
         let listeners = match listeners {

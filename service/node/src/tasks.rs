@@ -53,7 +53,7 @@ pub(crate) fn start(service: &Arc<Service>, tasks: &mut JoinSet<()>) {
     spawn.always(|node| node.raft.clone().manage_encryption());
     spawn.always(|node| node.raft.clone().bound_log(node.config.raft));
     spawn.always(|node| node.raft.clone().run_integrity_scan());
-    spawn.always(crate::warnings::run);
+    spawn.always(crate::service::warnings::run);
     if service.raft.is_standby() { spawn.always(run_standby) } else { start_on_member(spawn) }
 }
 

@@ -5,9 +5,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use holdfast_core::access::Policy;
-use holdfast_core::domain::{
-    Applied, Class, Command, EtcdCommand, Fault, Proposal, ReplayKey, View,
-};
+use holdfast_core::domain::{Applied, Class, Command, EtcdCommand, Fault, Proposal, ReplayKey, View};
 use holdfast_core::{LeaderId, LogTime, NodeId, Revision, limits};
 use holdfast_peer::PeerPool;
 use holdfast_runtime::seeded_bugs::{self, SeededBug};

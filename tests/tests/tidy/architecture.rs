@@ -9,30 +9,16 @@ struct ImportRule {
     folder: &'static str,
     /// The modules (without `.rs`) and folders inside it that are exempt.
     except: &'static [&'static str],
-    names: Forbidden,
-    reason: &'static str,
-}
-
-enum Forbidden {
     /// These identifiers, in any position.
-    Words(&'static [&'static str]),
-    /// Modules of the same crate, named by `crate::` or `super::`.
-    Modules(&'static [&'static str]),
+    words: &'static [&'static str],
+    reason: &'static str,
 }
 
 const fn deterministic(folder: &'static str) -> ImportRule {
     ImportRule {
         folder,
         except: &[],
-        names: Forbidden::Words(&[
-            "tokio",
-            "futures_util",
-            "Instant",
-            "SystemTime",
-            "rand",
-            "HashMap",
-            "HashSet",
-        ]),
+        words: &["tokio", "futures_util", "Instant", "SystemTime", "rand", "HashMap", "HashSet"],
         reason: "core has no runtime, clock, randomness or unordered collection",
     }
 }
@@ -41,12 +27,6 @@ const RULES: &[ImportRule] = &[
     deterministic("service/core"),
     deterministic("service/gossip"),
     deterministic("service/types"),
-    ImportRule {
-        folder: "service/node/src/gossip",
-        except: &[],
-        names: Forbidden::Modules(&["leases", "service", "waits", "watch"]),
-        reason: "gossip is advisory: it must not end sessions, release locks or serve clients",
-    },
     ImportRule {
         folder: "operator/src",
         except: &[
@@ -69,7 +49,7 @@ const RULES: &[ImportRule] = &[
             "operator/src/plugin",
             "operator/src/run",
         ],
-        names: Forbidden::Words(&["tokio", "Instant", "SystemTime", "rand", "HashMap", "HashSet"]),
+        words: &["tokio", "Instant", "SystemTime", "rand", "HashMap", "HashSet"],
         reason: "the operator decides without a runtime, clock, randomness or unordered collection",
     },
     ImportRule {
@@ -81,21 +61,58 @@ const RULES: &[ImportRule] = &[
             "service/api",
             "service/backup",
             "service/etcd",
-            "service/node/src/auth/fetch",
+            "service/auth/src/fetch",
             "service/holdfast/tests",
         ],
-        names: Forbidden::Words(&["StatusCode"]),
+        words: &["StatusCode"],
         reason: "only the front ends and api use HTTP status codes",
     },
 ];
+
+const NODE: &str = "service/node/src";
+
+/// The modules of `node`. Each may import only those before it.
+const NODE_LAYERS: &[&str] = &[
+    "access_mode",
+    "ports",
+    "ready",
+    "revoking",
+    "leases",
+    "waits",
+    "metrics",
+    "applied",
+    "service",
+    "scrape",
+    "front_end",
+    "tasks",
+    "node",
+    "lib",
+];
+
+/// Every import of a later module of `node`, and a module that the list lacks.
+fn upward_imports(file: &SourceFile, tokens: &[Token<'_>]) -> Vec<String> {
+    let Some(path) = file.path.strip_prefix(NODE) else { return Vec::new() };
+    let module = path.split(['/', '.']).nth(1).unwrap_or_default();
+    let Some(own) = NODE_LAYERS.iter().position(|layer| *layer == module) else {
+        return vec![format!("{}: its module is missing from the layers of node", file.path)];
+    };
+    let upward =
+        crate_path_heads(tokens).into_iter().filter(|head| NODE_LAYERS[own + 1..].contains(&head.text));
+    upward
+        .map(|head| {
+            format!("{}:{}: {module} must not import {}, which is above it", file.path, head.line, head.text)
+        })
+        .collect()
+}
 
 /// Every use of a name that a rule forbids.
 pub(crate) fn violations(files: &[SourceFile]) -> Vec<String> {
     let mut found = Vec::new();
     for file in files.iter().filter(|file| file.is_rust()) {
         let tokens = tokens(&file.text);
+        found.extend(upward_imports(file, &tokens));
         for rule in RULES.iter().filter(|rule| rule.covers(file)) {
-            for token in rule.names.named_in(&tokens) {
+            for token in tokens.iter().filter(|token| rule.words.contains(&token.text)) {
                 found.push(format!("{}:{}: names {}: {}", file.path, token.line, token.text, rule.reason));
             }
         }
@@ -105,26 +122,12 @@ pub(crate) fn violations(files: &[SourceFile]) -> Vec<String> {
 
 /// The folders and modules that the rules name.
 pub(crate) fn paths() -> impl Iterator<Item = &'static str> {
-    RULES.iter().flat_map(|rule| rule.except.iter().copied().chain([rule.folder]))
+    RULES.iter().flat_map(|rule| rule.except.iter().copied().chain([rule.folder])).chain([NODE])
 }
 
 impl ImportRule {
     fn covers(&self, file: &SourceFile) -> bool {
         file.is_in(self.folder) && !self.except.iter().any(|folder| file.is_in(folder))
-    }
-}
-
-impl Forbidden {
-    fn named_in<'a>(&self, tokens: &[Token<'a>]) -> Vec<Token<'a>> {
-        match self {
-            Self::Words(words) => {
-                tokens.iter().filter(|token| words.contains(&token.text)).copied().collect()
-            }
-            Self::Modules(modules) => {
-                let heads = crate_path_heads(tokens);
-                heads.into_iter().filter(|token| modules.contains(&token.text)).collect()
-            }
-        }
     }
 }
 
@@ -200,19 +203,20 @@ mod tests {
     }
 
     #[test]
-    fn gossip_does_not_import_sessions_locks_or_watches() {
-        let gossip = "service/node/src/gossip/mod.rs";
+    fn no_module_of_node_imports_one_above_it() {
+        let low = "service/node/src/revoking.rs";
         let sources = [
             "use crate::leases::Leases;",
-            "use crate::{config, watch::Feed};",
+            "use crate::{ports, tasks::start};",
             "fn f() { super::super::waits::start(); }",
             "use crate::{a::{b, c}, service};",
         ];
         for source in sources {
-            assert_eq!(count(gossip, source), 1, "{source}");
+            assert_eq!(count(low, source), 1, "{source}");
             assert_eq!(count("service/node/src/lib.rs", source), 0, "{source}");
         }
-        assert_eq!(count(gossip, "use tokio::sync::watch; use crate::{a::watch, b};"), 0);
+        assert_eq!(count(low, "use tower::service; use crate::{ready::service, ports};"), 0);
+        assert_eq!(count("service/node/src/new/mod.rs", ""), 1);
     }
 
     #[test]

@@ -6,10 +6,15 @@ use crate::repository::SourceFile;
 use crate::tokens::{Token, tokens};
 
 /// The modules that declare the configuration of a node.
-pub(crate) const DECLARED_IN: [&str; 2] = ["service/node/src/config", "service/raft/src/config"];
+pub(crate) const DECLARED_IN: [&str; 3] =
+    ["service/auth/src/settings", "service/config", "service/raft/src/config"];
 
 /// The crates that run a node. A field of the same name in another crate does not count as a use.
-pub(crate) const READ_IN: [&str; 9] = [
+pub(crate) const READ_IN: [&str; 13] = [
+    "service/auth",
+    "service/config",
+    "service/gossiper",
+    "service/succession",
     "service/etcd/src",
     "service/zookeeper/src",
     "service/holdfast/src",
@@ -74,13 +79,13 @@ mod tests {
     #[test]
     fn a_field_that_only_its_own_file_reads_is_caught() {
         let files = [
-            SourceFile::new("service/node/src/config/raft.rs", DECLARATION),
+            SourceFile::new("service/config/src/raft.rs", DECLARATION),
             SourceFile::new(
                 "service/holdfast/src/node.rs",
                 "fn f(c: &RaftConfig) { g(c.heartbeat_ms); } // c.election_ms",
             ),
         ];
-        assert_eq!(unread_fields(&files), ["service/node/src/config/raft.rs:5: nothing reads election_ms"]);
+        assert_eq!(unread_fields(&files), ["service/config/src/raft.rs:5: nothing reads election_ms"]);
     }
 
     #[test]

@@ -1,7 +1,8 @@
 //! Checks of the dependency graph: the layers of the workspace. `deny.toml` has the rules for other packages.
 
-use crate::repository::PackageGraph;
 use std::collections::BTreeSet;
+
+use crate::repository::PackageGraph;
 
 /// What each package of the workspace may depend on inside the workspace.
 const DIRECTION: &[(&str, &[&str])] = &[
@@ -20,16 +21,83 @@ const DIRECTION: &[(&str, &[&str])] = &[
     ("holdfast-storage", &["holdfast-rocksdb", "holdfast-core", "holdfast-runtime"]),
     ("holdfast-peer", &["holdfast-types", "holdfast-runtime"]),
     ("holdfast-raft", &["holdfast-storage", "holdfast-peer", "holdfast-core", "holdfast-runtime"]),
+    ("holdfast-error", &["holdfast-core", "holdfast-raft", "holdfast-runtime"]),
+    ("holdfast-admission", &["holdfast-core", "holdfast-error", "holdfast-raft", "holdfast-runtime"]),
+    (
+        "holdfast-watch",
+        &["holdfast-admission", "holdfast-core", "holdfast-error", "holdfast-raft", "holdfast-runtime"],
+    ),
+    ("holdfast-schema", &["holdfast-core", "holdfast-error", "holdfast-runtime"]),
+    (
+        "holdfast-auth",
+        &["holdfast-api", "holdfast-core", "holdfast-error", "holdfast-raft", "holdfast-runtime"],
+    ),
+    (
+        "holdfast-config",
+        &["holdfast-api", "holdfast-auth", "holdfast-core", "holdfast-raft", "holdfast-runtime"],
+    ),
+    // Gossip is advisory: it must not end sessions, release locks or serve clients.
+    (
+        "holdfast-gossiper",
+        &[
+            "holdfast-api",
+            "holdfast-config",
+            "holdfast-core",
+            "holdfast-peer",
+            "holdfast-raft",
+            "holdfast-runtime",
+            "holdfast-storage",
+        ],
+    ),
+    (
+        "holdfast-restore",
+        &[
+            "holdfast-api",
+            "holdfast-core",
+            "holdfast-etcd-wire",
+            "holdfast-raft",
+            "holdfast-runtime",
+            "holdfast-storage",
+        ],
+    ),
+    (
+        "holdfast-rollout",
+        &["holdfast-api", "holdfast-auth", "holdfast-core", "holdfast-error", "holdfast-raft"],
+    ),
+    (
+        "holdfast-succession",
+        &[
+            "holdfast-api",
+            "holdfast-auth",
+            "holdfast-config",
+            "holdfast-core",
+            "holdfast-error",
+            "holdfast-peer",
+            "holdfast-raft",
+            "holdfast-restore",
+            "holdfast-runtime",
+            "holdfast-storage",
+        ],
+    ),
     (
         "holdfast-node",
         &[
-            "holdfast-raft",
-            "holdfast-etcd-wire",
-            "holdfast-storage",
-            "holdfast-peer",
+            "holdfast-admission",
             "holdfast-api",
+            "holdfast-auth",
+            "holdfast-config",
             "holdfast-core",
+            "holdfast-error",
+            "holdfast-gossiper",
+            "holdfast-peer",
+            "holdfast-raft",
+            "holdfast-restore",
+            "holdfast-rollout",
             "holdfast-runtime",
+            "holdfast-schema",
+            "holdfast-storage",
+            "holdfast-succession",
+            "holdfast-watch",
         ],
     ),
     // Front ends depend neither on each other nor on raft, storage or peer.
@@ -63,6 +131,8 @@ const DIRECTION: &[(&str, &[&str])] = &[
             "holdfast-zookeeper",
             "holdfast-cli",
             "holdfast-backup",
+            "holdfast-config",
+            "holdfast-restore",
             "holdfast-node",
             "holdfast-raft",
             "holdfast-storage",
@@ -93,6 +163,7 @@ const DIRECTION: &[(&str, &[&str])] = &[
         &[
             "holdfast",
             "holdfast-tests",
+            "holdfast-restore",
             "holdfast-node",
             "holdfast-raft",
             "holdfast-api",

@@ -236,7 +236,7 @@ impl ActivityMetrics {
         Activity { locks_held: claims.locks_held(), waiters: claims.waiters(), longest_wait, ..*totals }
     }
 
-    pub(super) fn observe(&self, registry: &mut Registry) {
+    pub(crate) fn observe(&self, registry: &mut Registry) {
         let claims = &self.tracked.lock().claims;
         register! { registry,
             /// Number of locks that have a holder

@@ -3,13 +3,7 @@
 
 mod activity;
 mod claims;
-mod clients;
-mod cluster;
-mod etcd;
-mod process;
-mod rollouts;
-mod sample;
-mod store;
+pub(crate) mod sample;
 mod tls;
 
 use std::sync::Arc;
@@ -21,11 +15,10 @@ use holdfast_gossiper::GossipCounters;
 use holdfast_peer::PeerMetrics;
 use holdfast_raft::RaftCounters;
 use holdfast_runtime::tls::Tls;
-use parking_lot::Mutex;
 use prometheus_client::collector::Collector;
-use prometheus_client::encoding::{DescriptorEncoder, EncodeLabelSet, NoLabelSet, text};
+use prometheus_client::encoding::{DescriptorEncoder, EncodeLabelSet, NoLabelSet};
 use prometheus_client::metrics::MetricType;
-use prometheus_client::metrics::counter::{ConstCounter, Counter};
+use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
@@ -34,7 +27,6 @@ use prometheus_client::registry::{Registry, Unit};
 
 use self::activity::Labeled;
 use self::sample::register;
-use crate::service::Service;
 pub use activity::Activity;
 pub(crate) use activity::ActivityMetrics;
 
@@ -58,17 +50,15 @@ impl RequestLabels {
 
 /// The metrics of one node.
 pub struct Metrics {
-    registry: Registry,
+    pub(crate) registry: Registry,
     requests: Family<RequestLabels, Histogram, fn() -> Histogram>,
     requests_in_flight: Gauge,
-    activity: Arc<ActivityMetrics>,
-    /// The values that were read from other components at the last scrape.
-    observed: Mutex<Registry>,
+    pub(crate) activity: Arc<ActivityMetrics>,
     denied: Labeled<2>,
     compactions: [Counter; 2],
-    gossip: Arc<GossipCounters>,
-    counters: Arc<RaftCounters>,
-    peers: Arc<PeerMetrics>,
+    pub(crate) gossip: Arc<GossipCounters>,
+    pub(crate) counters: Arc<RaftCounters>,
+    pub(crate) peers: Arc<PeerMetrics>,
 }
 
 /// One request in flight; counted until it is dropped.
@@ -143,7 +133,6 @@ impl Metrics {
             requests,
             requests_in_flight,
             activity,
-            observed: Mutex::default(),
             denied,
             compactions,
             gossip,
@@ -178,40 +167,11 @@ impl Metrics {
     pub fn activity(&self) -> Activity {
         self.activity.activity()
     }
-
-    /// Copies what is counted elsewhere.
-    pub(crate) fn observe(&self, service: &Service, connections: usize) {
-        // Locked first, so that no counter falls when two scrapes overlap.
-        let mut root = self.observed.lock();
-        *root = Registry::default();
-        process::observe(&mut root);
-        let registry = root.sub_registry_with_prefix("holdfast");
-        cluster::raft(registry, service, &self.counters);
-        cluster::peers(registry, &self.peers);
-        cluster::gossip(registry, service, &self.gossip);
-        store::observe(registry, service, &self.counters);
-        clients::observe(registry, service, connections);
-        rollouts::observe(registry, service);
-        self.activity.observe(registry);
-        register! { registry,
-            /// Number of log lines dropped since process start because standard error was blocked, closed or failing
-            "log_lines_dropped" => ConstCounter::new(holdfast_runtime::log_queue::dropped_lines()),
-        }
-    }
-
-    /// The metrics as OpenMetrics text.
-    pub fn encode(&self) -> String {
-        let mut out = String::new();
-        text::encode_registry(&mut out, &self.observed.lock())
-            .and_then(|()| text::encode(&mut out, &self.registry))
-            .expect("writing to a string cannot fail");
-        out
-    }
 }
 
 /// The durations of the log's syncs, which the storage counts in buckets of its own.
 #[derive(Debug)]
-struct FsyncDurations(&'static str, Arc<RaftCounters>);
+pub(crate) struct FsyncDurations(pub(crate) &'static str, pub(crate) Arc<RaftCounters>);
 
 impl Collector for FsyncDurations {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), std::fmt::Error> {

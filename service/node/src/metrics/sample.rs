@@ -12,23 +12,23 @@ macro_rules! register {
         $($registry.register($name, concat!($($help),+).trim(), $metric);)*
     };
 }
-pub(super) use register;
+pub(crate) use register;
 
 type Labels<const N: usize> = [(&'static str, String); N];
 
-pub(super) fn gauge(value: impl TryInto<i64>) -> ConstGauge {
+pub(crate) fn gauge(value: impl TryInto<i64>) -> ConstGauge {
     ConstGauge::new(value.try_into().unwrap_or(i64::MAX))
 }
 
 /// Returns a gauge for each combination of label values.
-pub(super) fn gauges<const N: usize>(
+pub(crate) fn gauges<const N: usize>(
     labels: [&'static str; N],
     samples: impl IntoIterator<Item = ([impl ToString; N], u64)>,
 ) -> Family<Labels<N>, Gauge<u64, AtomicU64>> {
     family(labels, samples, |gauge: &Gauge<u64, AtomicU64>, value| gauge.set(value))
 }
 
-pub(super) fn counters<const N: usize>(
+pub(crate) fn counters<const N: usize>(
     labels: [&'static str; N],
     samples: impl IntoIterator<Item = ([impl ToString; N], u64)>,
 ) -> Family<Labels<N>, Counter> {

@@ -47,6 +47,7 @@ mod standby;
 mod status;
 mod succession;
 mod switchover;
+pub(crate) mod warnings;
 mod watch;
 mod write;
 mod write_cost;
@@ -213,12 +214,6 @@ impl Service {
     /// Returns the metrics, in which a front end counts its requests.
     pub fn metrics(&self) -> &Metrics {
         &self.metrics
-    }
-
-    /// Returns all metrics as OpenMetrics text. Blocks, because it reads the state.
-    pub fn encode_metrics(&self, open_connections: usize) -> String {
-        self.metrics.observe(self, open_connections);
-        self.metrics.encode()
     }
 
     /// Returns the error that stopped Raft, if there is one.

@@ -58,7 +58,7 @@ impl Context {
             Some(RegisteredKey(owned)) => owned,
             None => owned_key(&self.caller, &key),
         };
-        Ok(Some(owned.map_or(key, |owned| hex::encode(owned))))
+        Ok(Some(owned.map_or(key, hex::encode)))
     }
 
     /// The replay key of this request, if it carries an `Idempotency-Key`.

@@ -5,8 +5,9 @@ use std::sync::Arc;
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::registry::Registry;
 
-use super::sample::{counters, gauge, register};
-use super::{FsyncDurations, process};
+use super::process;
+use crate::metrics::FsyncDurations;
+use crate::metrics::sample::{counters, gauge, register};
 use crate::service::Service;
 
 impl Service {

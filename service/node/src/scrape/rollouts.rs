@@ -2,7 +2,7 @@
 
 use prometheus_client::registry::Registry;
 
-use super::sample::{counters, gauge, register};
+use crate::metrics::sample::{counters, gauge, register};
 use crate::service::Service;
 
 pub(super) fn observe(registry: &mut Registry, service: &Service) {

@@ -10,7 +10,7 @@ use holdfast_raft::{RaftCounters, Role, supported_level};
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Registry;
 
-use super::sample::{counters, gauge, gauges, register};
+use crate::metrics::sample::{counters, gauge, gauges, register};
 use crate::service::Service;
 
 pub(super) fn raft(registry: &mut Registry, Service { raft, node_id, .. }: &Service, counted: &RaftCounters) {

@@ -3,7 +3,7 @@
 use holdfast_watch::{EndKind, FrameKind};
 use prometheus_client::registry::Registry;
 
-use super::sample::{gauge, gauges, register};
+use crate::metrics::sample::{gauge, gauges, register};
 use crate::service::{Limit, Service};
 
 pub(super) fn observe(registry: &mut Registry, service: &Service, connections: usize) {

@@ -7,7 +7,7 @@ use holdfast_raft::RaftCounters;
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Registry;
 
-use super::sample::{gauge, register};
+use crate::metrics::sample::{gauge, register};
 use crate::service::Service;
 
 pub(super) fn observe(registry: &mut Registry, service: &Service, counted: &RaftCounters) {

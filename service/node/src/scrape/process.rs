@@ -15,7 +15,9 @@ pub(super) fn observe(registry: &mut Registry) {
     let cpu = ConstCounter::new(cpu.as_secs_f64());
     registry.register("process_cpu_seconds", "User and system CPU time in seconds", cpu);
     let mut register = |name, help, value: Option<u64>| {
-        value.into_iter().for_each(|value| registry.register(name, help, super::sample::gauge(value)));
+        value
+            .into_iter()
+            .for_each(|value| registry.register(name, help, crate::metrics::sample::gauge(value)));
     };
     let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
     let bytes = |name| field(&status, name).map(|kibibytes| kibibytes * 1024);
