@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use futures_util::future::try_join_all;
-use holdfast_etcd_wire::{Empty, LeaseGrantRequest, LeaseId};
+use holdfast_etcd_wire::{DeleteRangeRequest, Empty, LeaseGrantRequest, LeaseId};
 use holdfast_runtime::pki::CertificateSpec;
 use holdfast_tests::harness::{Access, Cluster, GrpcClient, PeakMemory, Polled, poll};
 use jiff::Timestamp;
@@ -95,7 +95,7 @@ async fn send_unfinished(cluster: &Cluster, path: &str, token: &str) -> Result<(
 }
 
 #[tokio::test]
-#[ignore = "slow: make soak"]
+#[ignore = "the long form of etcd::connections::calls_that_use_up_the_memory, and etcd::write_cost::a_small_request: make soak"]
 async fn unfinished_calls_are_charged_before_more_input_is_read() -> Result<()> {
     let cluster = start_enforced(&[]).await?;
     let token = cluster.token_with_role("app", "user", Some("default")).await?;
@@ -143,6 +143,7 @@ async fn calls_that_use_up_the_memory_for_calls_leave_room_for_a_release() -> Re
     let grant =
         |id| etcd.call::<_, Empty>("/etcdserverpb.Lease/LeaseGrant", LeaseGrantRequest { ttl: 600, id });
     grant(1).await?;
+    put(&etcd, "mutex/1", "", 1).await?;
     // No request ever arrives in full.
     let part = [&[0, 0, 2, 0, 0], &[0; 16_000][..]].concat();
     for (path, frames) in [(super::PUT, 8), (super::PUT, 0), ("/v3lockpb.Lock/Lock", 0)] {
@@ -159,6 +160,8 @@ async fn calls_that_use_up_the_memory_for_calls_leave_room_for_a_release() -> Re
         connections.push(connection);
     }
     super::expect_error(grant(2).await, Code::ResourceExhausted, "too many requests")?;
+    let unlock = DeleteRangeRequest { key: "mutex/1".into(), ..DeleteRangeRequest::default() };
+    etcd.call::<_, Empty>(super::DELETE, unlock).await?;
     etcd.call::<_, Empty>("/etcdserverpb.Lease/LeaseRevoke", LeaseId { id: 1 }).await?;
     Ok(())
 }

@@ -4,6 +4,7 @@ use anyhow::{Result, ensure};
 use holdfast_api::access::Quota;
 use holdfast_etcd_wire::{
     Compare, DeleteRangeRequest, DeleteRangeResponse, Empty, LeaseId, PutRequest, RequestOp, TxnRequest,
+    UnlockRequest,
 };
 use holdfast_tests::harness::openapi::send;
 use holdfast_tests::harness::{Access, AccessMode, Binary, Cluster, GrpcClient, NodeOptions, Security};
@@ -42,7 +43,7 @@ async fn a_small_request_that_would_write_too_much_is_refused() -> Result<()> {
 }
 
 #[tokio::test]
-#[ignore = "slow: make soak"]
+#[ignore = "the long form of etcd::connections::calls_that_use_up_the_memory, and etcd::write_cost::a_small_request: make soak"]
 async fn long_keys_cannot_make_one_delete_or_the_end_of_a_lease_too_large() -> Result<()> {
     let cluster = start(1).await?;
     let etcd = client(&cluster, 0)?;
@@ -132,4 +133,37 @@ async fn copied_restored_deleted_and_compared_bytes_count_against_the_write_rate
         Ok(())
     });
     futures_util::future::try_join_all(next).await.map(drop)
+}
+
+#[tokio::test]
+async fn an_account_that_may_not_write_still_releases_its_locks() -> Result<()> {
+    let cluster = super::start_enforced(&[]).await?;
+    let user = super::tenant(&cluster, &cluster.token_with_role("app", "user", Some("default")).await?)?;
+    let lease = super::grant(&user, 600).await?;
+    for (key, lease) in [("mutex/1", lease), ("lock/1", lease), ("plain", 0)] {
+        put(&user, key, "", lease).await?;
+    }
+    let account = Some("token:app".to_owned());
+    cluster
+        .put_record(&Quota {
+            name: "none".to_owned(),
+            account,
+            writes_per_second: Some(0),
+            ..Quota::default()
+        })
+        .await?;
+    let delete = |key| {
+        user.call::<_, Empty>(
+            super::DELETE,
+            DeleteRangeRequest { key: bytes(key), ..DeleteRangeRequest::default() },
+        )
+    };
+    super::expect_error(delete("plain").await, Code::ResourceExhausted, "too many requests")?;
+    // This is all that Go's `Mutex.Unlock` sends.
+    delete("mutex/1").await?;
+    user.call::<_, Empty>("/v3lockpb.Lock/Unlock", UnlockRequest { key: bytes("lock/1") }).await?;
+    for (key, exists) in [("mutex/1", false), ("lock/1", false), ("plain", true)] {
+        ensure!(super::get(&user, key).await?.is_some() == exists, "{key}");
+    }
+    Ok(())
 }

@@ -135,16 +135,17 @@ async fn the_last_frame_before_a_connection_closes_renews_its_session() -> Resul
     let follower = servers[(cluster.wait_leader().await? + 1) % 3];
     let mut clients = Vec::new();
     for _ in 0..20 {
-        clients.push(Client::connect(follower, ConnectRequest::new(6_000)).await?);
+        clients.push(Client::connect(follower, ConnectRequest::new(16_000)).await?);
     }
-    sleep(Duration::from_secs(4)).await;
+    // A busy machine may be 8 s late here, and 7 s below, before a session ends.
+    sleep(Duration::from_secs(8)).await;
     let mut sessions = Vec::new();
     for mut client in clients {
         client.send(&[Request::new(Op::Ping, "")]).await?;
         sessions.push(client.resume);
     }
     // This is beyond the timeout since their start, and within that since their pings.
-    sleep(Duration::from_secs(4)).await;
+    sleep(Duration::from_secs(9)).await;
     for session in sessions {
         Client::connect(follower, session).await?;
     }

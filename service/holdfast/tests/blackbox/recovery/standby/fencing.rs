@@ -1,7 +1,7 @@
 //! A successor retires the cluster that it has replaced, also if the regions share no token and no CA.
 
 use std::process::Command;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use holdfast_api::access::Binding;
@@ -107,6 +107,31 @@ async fn a_forced_successor_needs_no_flag_and_no_token_of_the_old_primary() -> R
     regions.primary.node_mut(0).kill()?;
     regions.switch_and_drop_flags(&["--force"]).await?;
     regions.check_primary_returns_retired().await
+}
+
+/// The pause is shorter than the 3 s without requests that make an outage too, so only its own length can start the wait.
+#[tokio::test]
+#[ignore = "slow: make test-all"]
+async fn a_thawed_primary_grants_nothing_before_a_successor_could_call() -> Result<()> {
+    for size in [1, 3] {
+        let mut primary = Cluster::start(size).await?;
+        let standby = super::start(&primary.endpoints(), &[]).await?;
+        wait_caught_up(&client(&standby)?).await?;
+        let user = client(&primary)?;
+        user.lock(NAMESPACE, "before").wait(TIMEOUT).acquire().await?.release().await?;
+        (0..size).try_for_each(|node| primary.node_mut(node).pause())?;
+        tokio::time::sleep(Duration::from_millis(2_200)).await;
+        let thawed = Instant::now();
+        (0..size).try_for_each(|node| primary.node_mut(node).resume())?;
+        let guard = user.lock(NAMESPACE, "after").wait(TIMEOUT).acquire().await?;
+        ensure!(
+            thawed.elapsed() >= Duration::from_secs(2),
+            "{size} nodes granted after {:?}",
+            thawed.elapsed()
+        );
+        guard.release().await?;
+    }
+    Ok(())
 }
 
 /// A member that has not replayed its log yet rejects the successor in the same way as the early copy does here.
