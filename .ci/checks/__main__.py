@@ -39,9 +39,8 @@ def test_only(texts: list[str]) -> bool:
 
 
 def test_rest() -> bool:
-    """Runs what neither `cargo test`, nor the ecosystem tests, nor only the soak runs."""
-    groups = load_groups().values()
-    tests = [test for test in list_tests("short") if not test.is_default and not any(group.has(test) for group in groups)]
+    """Runs what `make test-all` adds to `make test`."""
+    tests = [test for test in list_tests() if test.tier == "test-all"]
     install_tools(tests)
     results = run_tests(tests, "short")
     results.errors += report.never_built(list_tests())
@@ -63,7 +62,7 @@ def test_ecosystem(only_changed: bool) -> bool:
         return True
     for _, stamp in due:
         stamp.unlink(missing_ok=True)
-    tests = [test for test in list_tests("short") if any(group.has(test) for group, _ in due)]
+    tests = [test for test in list_tests() if test.tier == "test-ecosystem" and any(group.has(test) for group, _ in due)]
     install_tools(tests)
     results = run_tests(tests, "short")
     for group, stamp in due:

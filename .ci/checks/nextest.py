@@ -3,6 +3,7 @@
 import functools
 import json
 import os
+import re
 import subprocess
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
@@ -20,8 +21,8 @@ class Test:
     binary_id: str
     target: str
     name: str
-    # Whether a plain `cargo test` runs it.
-    is_default: bool
+    # The first `make` target that runs it: test, test-all, test-ecosystem, soak or e2e.
+    tier: str
 
     def __str__(self) -> str:
         """The name that the tables and reports use."""
@@ -54,12 +55,22 @@ def list_tests(profile: str = "default") -> list[Test]:
     """Builds the tests of the workspace, and returns those that the filter of a profile admits."""
     defaults = json.loads(output("cargo", "metadata", "--no-deps", "--format-version=1"))["workspace_default_members"]
     suites = json.loads(output(*nextest("list", profile), "--message-format=json"))["rust-suites"]
-    return [
-        Test(binary_id, suite["binary-name"], name, suite["package-id"] in defaults and not case["ignored"])
-        for binary_id, suite in suites.items()
-        for name, case in suite["testcases"].items()
-        if case["filter-match"]["status"] == "matches"
-    ]
+    tests: list[Test] = []
+    for binary_id, suite in suites.items():
+        cases = {name: case for name, case in suite["testcases"].items() if case["filter-match"]["status"] == "matches"}
+        tiers = tiers_of(suite["binary-path"], [name for name, case in cases.items() if case["ignored"]])
+        usual = "test" if suite["package-id"] in defaults else "test-all"
+        tests += [Test(binary_id, suite["binary-name"], name, tiers.get(name, usual)) for name in cases]
+    return tests
+
+
+def tiers_of(binary: str, ignored: list[str]) -> dict[str, str]:
+    """Returns the target that ends the reason of each of these tests. A binary prints the reasons only when it skips the tests."""
+    skipped = output(binary, "--color=never", "--exact", *ignored) if ignored else ""
+    tiers = dict(re.findall(r"^test (\S+) .*ignored, .*: make (test-all|test-ecosystem|soak|e2e)$", skipped, re.MULTILINE))
+    if lacking := set(ignored) - set(tiers):
+        raise subprocess.SubprocessError(f'the #[ignore] of {min(lacking)} must be "REASON: make TARGET"')
+    return tiers
 
 
 @functools.cache

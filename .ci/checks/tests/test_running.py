@@ -40,7 +40,7 @@ class RunningTest(unittest.TestCase):
         command = [output(".ci/tools/get-nextest"), "nextest", "run", "--no-fail-fast", "--config-file=nextest.toml"]
         self.assertNotEqual(run_program(["env", "-C", str(self.folder), *command, "--target-dir=target"], {}), 0)
 
-        tests = [Test("sample", "blackbox", name, True) for name in ("crashes", "fails", "hangs", "is_ignored", "passes")]
+        tests = [Test("sample", "blackbox", name, "test") for name in ("crashes", "fails", "hangs", "is_ignored", "passes")]
         results = Results()
         read_report(self.folder / "target/nextest/default/junit.xml", tests, results)
         self.assertEqual(results.failures(), ["crashes", "fails", "hangs", "is_ignored"])

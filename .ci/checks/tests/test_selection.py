@@ -46,7 +46,7 @@ class TablesTest(unittest.TestCase):
 
     def test_every_test_that_is_left_to_the_soak_runs_there_without_a_condition(self):
         parts = {part.name: part for part in self.parts}
-        for test in set(list_tests("soak")) - set(list_tests("short")):
+        for test in (test for test in list_tests() if test.tier == "soak"):
             running = [parts[part] for part in owners(str(test), self.parts)]
             self.assertTrue(running, test)
             self.assertFalse([part.name for part in running if part.only_after_changes], test)
@@ -55,7 +55,12 @@ class TablesTest(unittest.TestCase):
         prefixes = re.findall(r"^    [ |] (\S+)$", (ROOT / ".config/nextest.toml").read_text(), re.MULTILINE)
         self.assertGreater(len(prefixes), 50)
         for prefix in prefixes:
-            self.assertEqual({test.is_default for test in list_tests() if test.name.startswith(prefix)}, {False}, prefix)
+            self.assertEqual({test.tier == "test" for test in list_tests() if test.name.startswith(prefix)}, {False}, prefix)
+
+    def test_every_ecosystem_test_has_a_group_that_runs_it(self):
+        tests = [test for test in list_tests() if test.tier == "test-ecosystem"]
+        self.assertGreater(len(tests), 100)
+        self.assertEqual([test for test in tests if not any(group.has(test) for group in load_groups().values())], [])
 
     def test_no_part_takes_more_than_15_minutes(self):
         self.assertEqual([part.name for part in self.parts if part.minutes > 15], [])

@@ -440,7 +440,7 @@ fn a_busy_key_of_ten_thousand_operations_is_decided() {
 }
 
 #[test]
-#[ignore = "slow: make soak"]
+#[ignore = "the long form of the other tests of these modules: make soak"]
 fn one_lost_write_among_thousands_is_found() {
     let mut history = busy_history(&mut StdRng::seed_from_u64(12), 3_000);
     let at_ns = 40_000_000;

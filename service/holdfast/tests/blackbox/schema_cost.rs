@@ -86,7 +86,7 @@ async fn a_validation_that_would_take_minutes_is_stopped() -> Result<()> {
 }
 
 #[tokio::test]
-#[ignore = "slow: make soak"]
+#[ignore = "the long form of schema_cost::a_validation_that_would_take_minutes: make soak"]
 async fn schemas_that_were_accepted_one_by_one_work_together_and_stay_compiled() -> Result<()> {
     let cluster = Cluster::start(1).await?;
     let node = cluster.nodes()[0].process_id().context("the node runs")?;

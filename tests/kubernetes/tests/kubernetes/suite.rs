@@ -125,7 +125,7 @@ impl Suite {
     }
 
     async fn dump(&self) -> Result<String> {
-        let script = repository("tests/kube/dump");
+        let script = repository("tests/kubernetes/local-cluster/dump");
         let own = crate::NAMESPACES.into_iter().filter(|name| name.starts_with(self.kube.namespace()));
         let namespaces = Vec::from_iter(own.chain([crate::tour::SYSTEM]));
         run(script.to_str().context("the script has a path in UTF-8")?, &namespaces, "").await?.text()

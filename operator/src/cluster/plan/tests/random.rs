@@ -166,7 +166,7 @@ proptest! {
     }
 
     #[test]
-    #[ignore = "slow: make soak"]
+    #[ignore = "the long form of the other tests of these modules: make soak"]
     fn random_faults_with_observers_lose_no_write_and_the_cluster_converges(
         events in proptest::collection::vec((0..EVENTS.len() + 4, 0_u32..7, 0_usize..16), 0..10),
     ) {

@@ -18,7 +18,7 @@ fn rows(block: &str) -> Vec<Vec<&str>> {
 }
 
 #[test]
-#[ignore = "slow: make soak"]
+#[ignore = "the long form of the other tests of these modules: make soak"]
 fn the_same_seed_gives_the_same_tables_and_every_row_keeps_its_bound() -> Result<()> {
     let shell = Shell::without_endpoint()?;
     let args = ["gossip-sim", "--nodes", "10", "--seed", "7"];

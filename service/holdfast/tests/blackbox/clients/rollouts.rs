@@ -254,7 +254,7 @@ async fn bad_if_it_ends_eight_of_ten(place: (&Cluster, &Path), name: &str, is_re
 }
 
 #[tokio::test]
-#[ignore = "slow: make soak"]
+#[ignore = "the long form of the unit tests of the decision of a rollout: make soak"]
 async fn good_releases_become_current_and_fatal_ones_do_not_with_ordinary_programs() -> Result<()> {
     let cluster = Cluster::start(1).await?;
     let scratch = Scratch::new()?;

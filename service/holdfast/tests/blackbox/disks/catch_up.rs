@@ -18,7 +18,7 @@ async fn wait_caught_up(cluster: &Cluster, leader: usize, member: usize, timeout
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow: make soak"]
+#[ignore = "the long form of durability::catch_up::a_follower_behind_the_retained_log: make soak"]
 async fn a_member_applies_a_gibibyte_of_log_in_bounded_memory() -> Result<()> {
     let options = with_args("--raft-snapshot-bytes=2147483648 --found-history-bytes=2147483648");
     let mut cluster = Cluster::start_with(3, &options).await?;

@@ -20,7 +20,7 @@ const KEY_BYTES: usize = 4_000;
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow: make soak"]
+#[ignore = "the long form of disks::refill::volumes_full_of_keys, and the other tests of disks::full: make soak"]
 async fn sessions_with_many_keys_wait_for_space_and_hold_up_no_others() -> Result<()> {
     on_a_disk(256 << 20, async |cluster| {
         let sessions = Sessions::create(cluster, 60).await?;
@@ -46,7 +46,7 @@ async fn sessions_with_many_keys_wait_for_space_and_hold_up_no_others() -> Resul
 
 /// Their keys are flushed into one file of half the free space, whose compaction needs the other half.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow: make soak"]
+#[ignore = "the long form of disks::refill::volumes_full_of_keys, and the other tests of disks::full: make soak"]
 async fn sessions_that_end_together_leave_room_to_compact_their_keys() -> Result<()> {
     on_a_disk(896 << 20, async |cluster| {
         let sessions = Sessions::create(cluster, 110).await?;

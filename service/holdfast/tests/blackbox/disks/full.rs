@@ -38,7 +38,7 @@ const SESSION: &str = "worker";
 const TYPE: &str = "application/octet-stream";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow: make soak"]
+#[ignore = "the long form of disks::refill::volumes_full_of_keys, and the other tests of disks::full: make soak"]
 async fn full_disks_lose_nothing_and_accept_writes_once_space_is_freed() -> Result<()> {
     // Deleted keys are compacted at once.
     let args = ["--disk-reserve-bytes", RESERVE, "--compaction-period-ms", "100", "--found-history-ms", "1"];

@@ -21,7 +21,7 @@ const PURGED: &str = "holdfast_raft_purged_index";
 const INSTALLED: &str = "holdfast_raft_snapshots_installed";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow: make soak"]
+#[ignore = "the long form of durability::catch_up::a_follower_behind_the_retained_log: make soak"]
 async fn the_log_is_bounded_beside_a_dead_a_joining_and_a_slow_member() -> Result<()> {
     let args = "--raft-snapshot-bytes 1048576 --snapshot-mb-per-s 2 --found-history-bytes 1048576";
     let options = NodeOptions { args: args.split(' ').map(str::to_owned).collect(), env: Vec::new() };

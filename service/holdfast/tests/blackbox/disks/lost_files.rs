@@ -258,7 +258,7 @@ impl Voter {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow: make soak"]
+#[ignore = "the long form of disks::lost_files::after_a_clean_stop, and endurance::power_cuts: make soak"]
 async fn after_a_kill_every_harm_to_every_file_is_refused_or_loses_nothing() -> Result<()> {
     let mut voter = Voter::used().await?;
     voter.cluster.node_mut(0).kill()?;

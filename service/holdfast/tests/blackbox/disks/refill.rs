@@ -43,7 +43,7 @@ async fn volumes_full_of_keys_take_more_after_deletes() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow: make soak"]
+#[ignore = "the long form of disks::refill::volumes_full_of_keys, and the other tests of disks::full: make soak"]
 async fn volumes_full_of_locks_znodes_or_releases_take_more_after_deletes() -> Result<()> {
     let shapes = [Shape::Znodes, Shape::Releases, Shape::Locks];
     let long = shapes.into_iter().flat_map(|shape| [(shape, Alone, 200), (shape, AllThree, 200)]).collect();

@@ -53,7 +53,7 @@ async fn a_follower_behind_the_retained_log_receives_a_snapshot() -> Result<()> 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow: make soak"]
+#[ignore = "the long form of durability::catch_up::a_follower_behind_the_retained_log: make soak"]
 async fn a_paused_follower_does_not_block_log_purging() -> Result<()> {
     let args = SHORT_LOG.map(str::to_owned).to_vec();
     let mut cluster = Cluster::start_with(3, &NodeOptions { args, env: Vec::new() }).await?;

@@ -89,7 +89,7 @@ fn kill_points(seed: u64, count: u64) -> Vec<KillPoint> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow: make soak"]
+#[ignore = "the long form of the other tests of membership, and the joins of the simulation: make soak"]
 async fn a_node_killed_while_joining_converges_with_the_others() -> Result<()> {
     let seed = soak::seed(SEED_DEFAULT)?;
     let mut cluster = Cluster::start_with(3, &options(amount(1, 20))).await?;
@@ -329,7 +329,7 @@ async fn content(endpoint: &str, revision: u64) -> Result<ContentDigest> {
 }
 
 #[test]
-#[ignore = "slow: make soak"]
+#[ignore = "the long form of the other tests of membership, and the joins of the simulation: make soak"]
 fn every_seed_has_kill_points_of_each_stage_in_order() {
     for seed in 0..100 {
         let three = kill_points(seed, 3);

@@ -308,7 +308,7 @@ async fn histories_under_kills_and_pauses_pass_the_checkers() -> Result<()> {
 }
 
 #[test]
-#[ignore = "slow: make soak"]
+#[ignore = "the long form of etcd::faults::histories_under_kills_and_pauses: make soak"]
 fn histories_under_partitions_pass_the_checkers() -> Result<()> {
     Network::new(3)?.run(async |network| {
         let cluster =

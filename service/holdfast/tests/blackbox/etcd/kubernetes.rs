@@ -56,7 +56,7 @@ async fn its_storage_tests_pass_through_a_follower() -> Result<()> {
 }
 
 #[tokio::test]
-#[ignore = "slow: make soak"]
+#[ignore = "it runs the peer: make soak"]
 async fn etcd_passes_them() -> Result<()> {
     let on_etcd = async |name: &str, streams| {
         let scratch = Scratch::new()?;

@@ -41,7 +41,7 @@ async fn stalled_snapshot_downloads_end_and_let_backups_run() -> Result<()> {
 }
 
 #[tokio::test]
-#[ignore = "slow: make soak"]
+#[ignore = "the long form of etcd::maintenance::stalled_snapshot_downloads: make soak"]
 async fn a_slow_backup_that_holds_up_nothing_completes() -> Result<()> {
     let cluster = start(1).await?;
     let etcd = client(&cluster, 0)?;

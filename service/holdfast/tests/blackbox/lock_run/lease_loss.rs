@@ -180,7 +180,7 @@ async fn the_command_is_dead_before_the_next_grant_when_its_guard_is_killed() ->
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "slow: make soak"]
+#[ignore = "the long form of the cases of lock_run::lease_loss with a partition, a kill and a stop: make soak"]
 async fn the_command_is_dead_before_its_lease_ends_when_the_cluster_is_lost() -> Result<()> {
     let mut cluster = Cluster::start_with(3, &logging_grants()).await?;
     let program = LockRunCli::with_endpoints(&cluster.endpoints())?;
@@ -225,7 +225,7 @@ async fn the_command_is_dead_before_the_next_grant_when_the_network_is_partition
 
 /// Shows that the measurement can fail, with a guard process that ignores the end of the lease.
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "slow: make soak"]
+#[ignore = "the long form of the cases of lock_run::lease_loss with a partition, a kill and a stop: make soak"]
 async fn a_guard_that_ignores_the_end_of_the_lease_is_caught() -> Result<()> {
     let cluster = Cluster::start_with(3, &logging_grants()).await?;
     let program = LockRunCli::of(Binary::locate_seeded()?, &cluster.endpoints())

@@ -166,7 +166,7 @@ async fn kill(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow: make soak"]
+#[ignore = "the long form of the other tests of membership, and the joins of the simulation: make soak"]
 async fn scaling_and_replacement_cause_no_write_gaps_beyond_the_kills() -> Result<()> {
     let seed = soak::seed(SEED_DEFAULT)?;
     let cluster = Cluster::launch(NODES, &NodeOptions::default()).await?;

@@ -26,7 +26,7 @@ const MEMORY_MIB_MAX: u64 = 700;
 const SERVED_WITHIN: Duration = Duration::from_secs(5);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow: make soak"]
+#[ignore = "the long form of openapi::overload, and access::quotas::a_tenant_that_floods_a_node: make soak"]
 async fn an_overloaded_cluster_sheds_work_and_keeps_every_session() -> Result<()> {
     let cluster = Cluster::start(3).await?;
     let result = overload(&cluster).await;

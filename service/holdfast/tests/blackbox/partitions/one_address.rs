@@ -53,7 +53,7 @@ enum VictimRole {
 type ClientTasks = JoinSet<Result<&'static str>>;
 
 #[test]
-#[ignore = "slow: make soak"]
+#[ignore = "the long form of partitions::holder: make soak"]
 fn no_client_behind_one_address_is_held_up_by_one_failed_node() -> Result<()> {
     let short = vec![
         (NodeFault::Freeze, VictimRole::Leader),

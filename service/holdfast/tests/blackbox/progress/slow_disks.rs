@@ -20,7 +20,7 @@ const SYNCS: [(u16, u16); 5] = [(500, 500), (1_500, 1_500), (3_000, 3_000), (6_0
 const SLOW_MEMBERS: [&[usize]; 5] = [&[0], &[1], &[0, 1], &[1, 2], &[0, 1, 2]];
 
 #[tokio::test]
-#[ignore = "slow: make soak"]
+#[ignore = "the long form of the other tests of progress::slow_disks: make soak"]
 async fn a_holder_behind_a_service_keeps_its_lock() -> Result<()> {
     let all = SYNCS.into_iter().flat_map(|sync| SLOW_MEMBERS.map(|slow| (sync, slow))).collect();
     let cases = soak::amount(

@@ -79,7 +79,7 @@ async fn a_writer_becomes_a_reader_and_a_lost_session_has_its_lock_delay() {
 }
 
 #[tokio::test]
-#[ignore = "slow: make soak"]
+#[ignore = "the long form of the other tests of rest::holds, and the holds of the simulation: make soak"]
 async fn a_minimum_hold_ends_on_time_after_a_leader_froze_or_restarted() -> Result<()> {
     const HOLD: Duration = Duration::from_secs(9);
     let check = async |size| {

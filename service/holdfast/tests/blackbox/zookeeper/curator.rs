@@ -60,7 +60,7 @@ async fn its_tests_pass_except_the_listed_ones() -> Result<()> {
 }
 
 #[tokio::test]
-#[ignore = "slow: make soak"]
+#[ignore = "it runs the peer: make soak"]
 async fn zookeeper_passes_all_of_them() -> Result<()> {
     let results = run(&["-Dserver=embedded"]).await?;
     report("ZooKeeper", &results)?;

@@ -189,7 +189,7 @@ async fn c6_only_a_response_without_the_session_leads_to_its_own_keepalive() -> 
 }
 
 #[tokio::test]
-#[ignore = "needs an outside program: make test-ecosystem"]
+#[ignore = "the long form of the other scenarios of C6: make soak"]
 async fn c6_a_keepalive_names_at_most_256_sessions() -> Result<()> {
     const LOCKS: usize = 300;
     let sessions = |request: &TappedRequest| request.body()["sessions"].as_array().map_or(0, Vec::len);

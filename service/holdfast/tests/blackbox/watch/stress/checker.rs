@@ -336,7 +336,7 @@ mod tests {
     }
 
     #[test]
-    #[ignore = "slow: make soak"]
+    #[ignore = "the long form of the watchers of upgrade, and those of the simulation: make soak"]
     fn a_watcher_that_received_everything_once_and_in_order_passes() {
         checked(vec![received(0, &[(1, "a", "1"), (4, "a", "4")]), received(1, &[(4, "a", "4")])]).unwrap();
         // A write of unknown outcome may have been applied, if all watchers agree.
@@ -345,7 +345,7 @@ mod tests {
     }
 
     #[test]
-    #[ignore = "slow: make soak"]
+    #[ignore = "the long form of the watchers of upgrade, and those of the simulation: make soak"]
     fn gaps_duplicates_reordering_phantom_events_and_disagreement_are_detected() {
         let first = (1, "a", "1");
         let last = (4, "a", "4");

@@ -83,7 +83,7 @@ struct FaultStats {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow: make soak"]
+#[ignore = "the long form of the watchers of upgrade, and those of the simulation: make soak"]
 async fn watchers_receive_every_change_once_and_in_order_under_faults() -> Result<()> {
     let began = Instant::now();
     let mut cluster =
