@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""`tests/kube/in tests/kubernetes/record.py CHART TAG FOLDER`: records what a release stores on Kubernetes.
+"""`tests/kubernetes/local-cluster/in tests/kubernetes/record.py CHART TAG FOLDER`: records what a release stores on Kubernetes.
 
 It needs an empty local Kubernetes that has the release's image as `local/holdfast:TAG`, and leaves its clusters there.
 `tests/fixtures/README.md` describes the files.

@@ -21,7 +21,7 @@ pub(crate) async fn create_key(kube: &Kube) -> Result<()> {
     kube.kubectl(&["create", "secret", "generic", "vault", &key]).await.map(drop)
 }
 
-/// Returns the fields of a spec with that key, and with the label for the webhook of `tests/kube`.
+/// Returns the fields of a spec with that key, and with the label for the webhook of `tests/kubernetes/local-cluster`.
 pub(crate) fn spec() -> Value {
     let provided = json!({ "name": "provided", "mountPath": "/provided" });
     let agent = json!({

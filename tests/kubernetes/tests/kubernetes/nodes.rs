@@ -1,4 +1,4 @@
-//! Controls the nodes of a test cluster, through the scripts in `tests/kind` or `tests/kube`.
+//! Controls the nodes of a test cluster, through the scripts in `tests/kubernetes/kind-cluster` or `tests/kubernetes/local-cluster`.
 
 use std::os::fd::OwnedFd;
 use std::path::PathBuf;
@@ -16,7 +16,7 @@ const SCRIPTS_ENV: &str = "HOLDFAST_E2E_NODE_SCRIPTS";
 #[derive(Clone, Debug)]
 pub(crate) struct NodeControl {
     scripts: PathBuf,
-    /// Whether it is for the second cluster of `tests/kube`.
+    /// Whether it is for the second cluster of `tests/kubernetes/local-cluster`.
     is_far: bool,
 }
 

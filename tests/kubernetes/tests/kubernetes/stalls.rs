@@ -24,7 +24,10 @@ pub(crate) async fn run_steps(
     if nodes.is_some_and(|nodes| !nodes.is_kind()) {
         suite.step("an unfinished resize shows in the status", resize(cluster)).await?;
     } else {
-        suite.skip("an unfinished resize shows in the status", "the volumes of tests/kube");
+        suite.skip(
+            "an unfinished resize shows in the status",
+            "the volumes of tests/kubernetes/local-cluster",
+        );
     }
     Ok(())
 }

@@ -21,7 +21,7 @@ use crate::suite::Suite;
 /// A tenant that both regions have, and one of only the first.
 pub(crate) const SHOP: &str = "standby-shop";
 pub(crate) const ONLY_EU: &str = "standby-eu";
-/// The addresses at which the regions reach each other. `tests/kube/link` sets them.
+/// The addresses at which the regions reach each other. `tests/kubernetes/local-cluster/link` sets them.
 const EU: &str = "10.198.0.1";
 const US: &str = "10.198.0.2";
 const NODE_PORT: u16 = 30_700;
@@ -47,7 +47,7 @@ enum Trouble {
 pub(crate) async fn run_steps(suite: &Suite, nodes: Option<&NodeControl>) -> Result<()> {
     let is_linked = suite.kube.try_kubectl(&["config", "get-contexts", "us"]).await?.code == Some(0);
     let Some(nodes) = nodes.filter(|_| is_linked) else {
-        suite.skip("a switch of regions", "the two clusters of tests/kube");
+        suite.skip("a switch of regions", "the two clusters of tests/kubernetes/local-cluster");
         return Ok(());
     };
     let installed = async {

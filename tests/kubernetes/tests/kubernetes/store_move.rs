@@ -23,7 +23,7 @@ const STABLE: &str =
 /// Runs a script with the programs and the variables of the guide.
 async fn shell(script: &str) -> Result<String> {
     let setup = format!(
-        r#". "$1/kube/env.sh"; PATH=$(dirname "$KUBE_STORE"):$(dirname "$KUBE_STORE_ETCD"):$PATH
+        r#". "$1/kubernetes/local-cluster/env.sh"; PATH=$(dirname "$KUBE_STORE"):$(dirname "$KUBE_STORE_ETCD"):$PATH
         mkdir -p "$KUBE_STATE/snapshots"; cd "$KUBE_STATE/snapshots"
         ETCD={ETCD} HOLDFAST={} DATA_DIR=../store0 ETCD_DIR=../etcd-again NODE_2=127.0.0.1:7710 NODE_3=127.0.0.1:7720
         {script}"#,
