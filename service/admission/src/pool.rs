@@ -227,11 +227,6 @@ impl Charge {
         true
     }
 
-    /// Returns all but `units` to the pool, when an estimate was too high.
-    pub fn shrink_to(&mut self, units: usize) {
-        self.try_resize(units.min(self.units));
-    }
-
     /// Returns whether a request of its account, or of one that holds less, waits for such units.
     pub fn is_contended(&self) -> bool {
         let competes = |other: &Flow| {

@@ -41,7 +41,7 @@ use crate::{HoldfastRaft, StateReader};
 pub(super) const IN_FLIGHT_MAX: usize = 4_096;
 /// Additional capacity for urgent proposals, so that releases succeed under overload. It exceeds the number of
 /// API connections, each of which has one request at a time, so no release is rejected.
-const IN_FLIGHT_RESERVE: usize = 32_768;
+pub(super) const IN_FLIGHT_RESERVE: usize = 32_768;
 /// A queued proposal of this size is rejected if the disk fills up meanwhile, because the queue could use up the disk reserve.
 /// [`IN_FLIGHT_MAX`] smaller ones cannot.
 const RECHECKED_BYTES_MIN: usize = 1 << 10;
@@ -176,122 +176,39 @@ pub(super) struct Inner {
     pub(super) fencing: FencingWindow,
     /// It changes once, after the data directory has.
     pub(super) is_standby: watch::Sender<bool>,
-    lineage: watch::Receiver<Arc<ClusterLineage>>,
+    pub(super) lineage: watch::Receiver<Arc<ClusterLineage>>,
     /// Held during a scrub.
     pub(super) scrubbing: tokio::sync::Mutex<()>,
     /// The erasures that are known to be scrubbed.
     pub(super) scrubbed: AtomicU64,
     pub(super) scrub_failure: Mutex<Option<String>>,
-    status: watch::Receiver<Arc<Status>>,
+    pub(super) status: watch::Receiver<Arc<Status>>,
     /// Notified after each change of [`Status::leadership`].
     pub(super) leadership_changed: Arc<Notify>,
-    applied: watch::Receiver<AppliedPosition>,
-    releases_changed: watch::Receiver<()>,
-    policy: watch::Receiver<Arc<Policy>>,
+    pub(super) applied: watch::Receiver<AppliedPosition>,
+    pub(super) releases_changed: watch::Receiver<()>,
+    pub(super) policy: watch::Receiver<Arc<Policy>>,
     pub(super) in_flight: Semaphore,
-    reserve: Semaphore,
-    clock: Mutex<Option<ClockBase>>,
+    pub(super) reserve: Semaphore,
+    pub(super) clock: Mutex<Option<ClockBase>>,
     pub(super) proposer: Arc<Proposer>,
-    read_index: ReadIndexBatcher<ConfirmedReadIndex>,
+    pub(super) read_index: ReadIndexBatcher<ConfirmedReadIndex>,
     /// Maintained by `commit_notice`.
     pub(super) urgent_commit: watch::Sender<UrgentCommits>,
     pub(super) counters: Arc<RaftCounters>,
-    consistency: ConsistencyCheck,
-    pub(super) levels: Arc<Levels>,
-}
-
-/// The arguments of [`Handle::new`].
-pub(super) struct HandleParts {
-    pub(super) raft: HoldfastRaft,
-    pub(super) pool: PeerPool,
-    pub(super) data: Arc<DataDir>,
-    pub(super) log: LogStore,
-    pub(super) state: StateHandle,
-    pub(super) counters: Arc<RaftCounters>,
     pub(super) consistency: ConsistencyCheck,
     pub(super) levels: Arc<Levels>,
-    pub(super) status: watch::Receiver<Arc<Status>>,
-    pub(super) leadership_changed: Arc<Notify>,
-    pub(super) applied: watch::Receiver<AppliedPosition>,
-    pub(super) lineage: watch::Receiver<Arc<ClusterLineage>>,
-    pub(super) is_standby: watch::Sender<bool>,
-    pub(super) releases_changed: watch::Receiver<()>,
-    pub(super) policy: watch::Receiver<Arc<Policy>>,
-    pub(super) read_index: ReadIndexBatcher<ConfirmedReadIndex>,
-    pub(super) health: Health,
-    pub(super) urgent_commit: watch::Sender<UrgentCommits>,
 }
 
 /// The replicated clock when a leadership began to serve. The leader adds its own monotonic time to it.
 #[derive(Debug, Clone, Copy)]
-struct ClockBase {
+pub(super) struct ClockBase {
     leader: LeaderId,
     time: LogTime,
     at: Instant,
 }
 
 impl Handle {
-    /// Creates the handle of a running Raft instance.
-    pub(super) fn new(parts: HandleParts) -> Self {
-        let HandleParts {
-            raft,
-            pool,
-            data,
-            log,
-            state,
-            counters,
-            consistency,
-            levels,
-            status,
-            leadership_changed,
-            applied,
-            lineage,
-            is_standby,
-            releases_changed,
-            policy,
-            read_index,
-            health,
-            urgent_commit,
-        } = parts;
-        let in_flight = Semaphore::new(IN_FLIGHT_MAX);
-        let reserve = Semaphore::new(IN_FLIGHT_RESERVE);
-        Self {
-            raft,
-            inner: Arc::new(Inner {
-                pool,
-                advertised: OnceLock::new(),
-                suspended_lease: SuspendedLease::default(),
-                data,
-                log,
-                state,
-                disks: DiskState::default(),
-                encryption: Encryption::default(),
-                health,
-                retirements: PendingRetirements::default(),
-                fencing: FencingWindow::default(),
-                is_standby,
-                lineage,
-                scrubbing: tokio::sync::Mutex::default(),
-                scrubbed: AtomicU64::new(0),
-                scrub_failure: Mutex::default(),
-                status,
-                leadership_changed,
-                applied,
-                releases_changed,
-                policy,
-                in_flight,
-                reserve,
-                clock: Mutex::default(),
-                proposer: Arc::default(),
-                read_index,
-                urgent_commit,
-                counters,
-                consistency,
-                levels,
-            }),
-        }
-    }
-
     /// Returns this node's view of the cluster.
     pub fn status(&self) -> Arc<Status> {
         self.inner.status.borrow().clone()

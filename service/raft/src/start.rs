@@ -1,7 +1,8 @@
 //! Opens the stores, starts Raft on them, and keeps [`Status`] up to date.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, OnceLock};
 
 use holdfast_core::domain::Fault;
 use holdfast_core::{LeaderId, NodeId, Term};
@@ -16,14 +17,19 @@ use openraft::async_runtime::Instant as _;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::storage::RaftLogStorage as _;
 use openraft::{Config, RaftMetrics, ServerState, SnapshotPolicy};
-use tokio::sync::{Notify, mpsc, watch};
+use parking_lot::Mutex;
+use tokio::sync::{Notify, Semaphore, mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use crate::applied::{AppliedPosition, NOTICES_MAX, Notice};
 use crate::counters::RaftCounters;
-use crate::handle::{Handle, HandleParts, confirm};
+use crate::disk::DiskState;
+use crate::encryption::Encryption;
+use crate::fencing::FencingWindow;
+use crate::handle::{Handle, IN_FLIGHT_MAX, IN_FLIGHT_RESERVE, Inner, confirm};
 use crate::health::consistency::ConsistencyCheck;
+use crate::health::fast_failover::SuspendedLease;
 use crate::health::hash_tracker::HashTracker;
 use crate::health::{Health, Liveness};
 use crate::membership::level::{Levels, supported_level};
@@ -32,6 +38,7 @@ use crate::replication::commit_notice::UrgentCommits;
 use crate::replication::log_store::LogStore;
 use crate::replication::network::ConnectionFactory;
 use crate::replication::read_index::{self, ReadIndexBatcher};
+use crate::retirement::PendingRetirements;
 use crate::snapshots::catch_up_tracker::CatchUpTracker;
 use crate::snapshots::rebuild::Rebuilds;
 use crate::snapshots::{SnapshotSource, meta_of};
@@ -258,8 +265,7 @@ pub async fn start(
             () = async { drop(found.wait_for(|found| found.has_lost_quorum).await) } => Err(ReadError::NoQuorum),
         }
     }));
-    let handle = Handle::new(HandleParts {
-        raft,
+    let inner = Arc::new(Inner {
         pool,
         data,
         log,
@@ -277,7 +283,21 @@ pub async fn start(
         read_index,
         health: Health::new(settings, liveness),
         urgent_commit,
+        in_flight: Semaphore::new(IN_FLIGHT_MAX),
+        reserve: Semaphore::new(IN_FLIGHT_RESERVE),
+        advertised: OnceLock::default(),
+        suspended_lease: SuspendedLease::default(),
+        disks: DiskState::default(),
+        encryption: Encryption::default(),
+        retirements: PendingRetirements::default(),
+        fencing: FencingWindow::default(),
+        scrubbing: tokio::sync::Mutex::default(),
+        scrubbed: AtomicU64::default(),
+        scrub_failure: Mutex::default(),
+        clock: Mutex::default(),
+        proposer: Arc::default(),
     });
+    let handle = Handle { raft, inner };
     Ok(StartedRaft { handle, notices: notice_receiver, snapshots, watcher, read_index_task })
 }
 

@@ -254,7 +254,7 @@ fn wait_in_vain(store: &mut CostStore, number: u64, session: u64) {
 }
 
 #[test]
-#[ignore = "slow: make soak"]
+#[ignore = "the long form of the other tests of this module: make soak"]
 fn a_session_that_takes_and_releases_claims_costs_the_same_for_ever() {
     // The number of claims that the session keeps, and that it holds at a time in addition: few
     // enough to be inline, or many more.

@@ -394,12 +394,8 @@ pub(super) struct ListMembers;
 impl Operation for ListMembers {
     type Output = AsJson<Vec<MemberView>>;
 
-    fn effect(&self) -> Effect {
-        Effect::ReadOnly
-    }
-
-    fn lane(&self) -> Lane {
-        Lane::Query
+    fn effect_and_lane(&self) -> (Effect, Lane) {
+        (Effect::ReadOnly, Lane::Query)
     }
 
     async fn execute(&self, leader: &Service, _: &Requester) -> Result<Self::Output> {

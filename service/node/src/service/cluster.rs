@@ -321,12 +321,8 @@ pub(super) struct ChangeMembers {
 impl Operation for ChangeMembers {
     type Output = Revised<AsJson<MembershipView>>;
 
-    fn effect(&self) -> Effect {
-        Effect::Once
-    }
-
-    fn lane(&self) -> Lane {
-        Lane::Admin
+    fn effect_and_lane(&self) -> (Effect, Lane) {
+        (Effect::Once, Lane::Admin)
     }
 
     async fn execute(&self, leader: &Service, requester: &Requester) -> Result<Self::Output> {
@@ -357,12 +353,8 @@ impl Operation for TransferLeader {
     /// The new leader and its term.
     type Output = Revised<(NodeId, u64)>;
 
-    fn effect(&self) -> Effect {
-        Effect::Once
-    }
-
-    fn lane(&self) -> Lane {
-        Lane::Admin
+    fn effect_and_lane(&self) -> (Effect, Lane) {
+        (Effect::Once, Lane::Admin)
     }
 
     async fn execute(&self, leader: &Service, requester: &Requester) -> Result<Self::Output> {
@@ -381,12 +373,8 @@ pub(super) struct RaiseLevel {
 impl Operation for RaiseLevel {
     type Output = Revised<AsJson<LevelView>>;
 
-    fn effect(&self) -> Effect {
-        Effect::Once
-    }
-
-    fn lane(&self) -> Lane {
-        Lane::Admin
+    fn effect_and_lane(&self) -> (Effect, Lane) {
+        (Effect::Once, Lane::Admin)
     }
 
     async fn execute(&self, leader: &Service, requester: &Requester) -> Result<Self::Output> {
@@ -406,12 +394,8 @@ pub(super) struct RebuildMember {
 impl Operation for RebuildMember {
     type Output = Revised<bool>;
 
-    fn effect(&self) -> Effect {
-        Effect::Once
-    }
-
-    fn lane(&self) -> Lane {
-        Lane::Admin
+    fn effect_and_lane(&self) -> (Effect, Lane) {
+        (Effect::Once, Lane::Admin)
     }
 
     async fn execute(&self, leader: &Service, requester: &Requester) -> Result<Revised<bool>> {

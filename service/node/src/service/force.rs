@@ -161,12 +161,9 @@ pub(super) struct ForceRelease {
 impl Operation for ForceRelease {
     type Output = Revised<ForceReleased>;
 
-    fn effect(&self) -> Effect {
-        if self.replay.is_some() { Effect::Idempotent } else { Effect::Once }
-    }
-
-    fn lane(&self) -> Lane {
-        Lane::Release
+    fn effect_and_lane(&self) -> (Effect, Lane) {
+        let effect = if self.replay.is_some() { Effect::Idempotent } else { Effect::Once };
+        (effect, Lane::Release)
     }
 
     async fn execute(&self, leader: &Service, requester: &Requester) -> Result<Self::Output> {
@@ -207,12 +204,8 @@ impl Revoke {
 impl Operation for Revoke {
     type Output = Revised<(ForceReleased, Option<u64>)>;
 
-    fn effect(&self) -> Effect {
-        self.0.effect()
-    }
-
-    fn lane(&self) -> Lane {
-        Lane::Release
+    fn effect_and_lane(&self) -> (Effect, Lane) {
+        (self.0.effect(), Lane::Release)
     }
 
     async fn execute(&self, leader: &Service, requester: &Requester) -> Result<Self::Output> {
@@ -238,12 +231,8 @@ impl RevokeSession {
 impl Operation for RevokeSession {
     type Output = Revised<u64>;
 
-    fn effect(&self) -> Effect {
-        Effect::Idempotent
-    }
-
-    fn lane(&self) -> Lane {
-        Lane::Release
+    fn effect_and_lane(&self) -> (Effect, Lane) {
+        (Effect::Idempotent, Lane::Release)
     }
 
     async fn execute(&self, leader: &Service, requester: &Requester) -> Result<Self::Output> {

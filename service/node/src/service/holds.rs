@@ -122,12 +122,9 @@ pub(super) struct CloseLock {
 impl Operation for CloseLock {
     type Output = Revised<(Hold, LogTime)>;
 
-    fn effect(&self) -> Effect {
-        if self.replay.is_some() { Effect::Idempotent } else { Effect::Once }
-    }
-
-    fn lane(&self) -> Lane {
-        Lane::Write
+    fn effect_and_lane(&self) -> (Effect, Lane) {
+        let effect = if self.replay.is_some() { Effect::Idempotent } else { Effect::Once };
+        (effect, Lane::Write)
     }
 
     async fn execute(&self, leader: &Service, requester: &Requester) -> Result<Self::Output> {

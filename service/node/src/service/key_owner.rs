@@ -29,12 +29,8 @@ pub(super) struct RegisterKey {
 impl Operation for RegisterKey {
     type Output = Option<OwnedKey>;
 
-    fn effect(&self) -> Effect {
-        Effect::Idempotent
-    }
-
-    fn lane(&self) -> Lane {
-        Lane::Write
+    fn effect_and_lane(&self) -> (Effect, Lane) {
+        (Effect::Idempotent, Lane::Write)
     }
 
     async fn execute(&self, leader: &Service, _: &Requester) -> Result<Option<OwnedKey>> {

@@ -28,12 +28,8 @@ pub(super) struct ProposeForFollower {
 impl Operation for ProposeForFollower {
     type Output = (Revised<Success>, u64);
 
-    fn effect(&self) -> Effect {
-        self.propose.effect()
-    }
-
-    fn lane(&self) -> Lane {
-        self.propose.lane()
+    fn effect_and_lane(&self) -> (Effect, Lane) {
+        self.propose.effect_and_lane()
     }
 
     fn lane_from(&self, node: &Service) -> Lane {

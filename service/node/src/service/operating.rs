@@ -89,13 +89,9 @@ pub(super) struct Operate {
 impl Operation for Operate {
     type Output = Revised<AsJson<OperatingView>>;
 
-    fn effect(&self) -> Effect {
+    fn effect_and_lane(&self) -> (Effect, Lane) {
         // A repetition could undo the opposite change of another administrator.
-        Effect::Once
-    }
-
-    fn lane(&self) -> Lane {
-        Lane::Admin
+        (Effect::Once, Lane::Admin)
     }
 
     async fn execute(&self, leader: &Service, requester: &Requester) -> Result<Self::Output> {
@@ -121,12 +117,8 @@ pub(super) struct CopyIndex;
 impl Operation for CopyIndex {
     type Output = u64;
 
-    fn effect(&self) -> Effect {
-        Effect::ReadOnly
-    }
-
-    fn lane(&self) -> Lane {
-        Lane::Query
+    fn effect_and_lane(&self) -> (Effect, Lane) {
+        (Effect::ReadOnly, Lane::Query)
     }
 
     async fn execute(&self, leader: &Service, _: &Requester) -> Result<u64> {

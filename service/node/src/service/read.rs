@@ -133,12 +133,8 @@ pub trait Query: Tagged + Clone + 'static {
 impl<Q: Query> Operation for Q {
     type Output = Revised<<Q as Query>::Output>;
 
-    fn effect(&self) -> Effect {
-        Effect::ReadOnly
-    }
-
-    fn lane(&self) -> Lane {
-        Lane::Query
+    fn effect_and_lane(&self) -> (Effect, Lane) {
+        (Effect::ReadOnly, Lane::Query)
     }
 
     async fn execute(&self, leader: &Service, requester: &Requester) -> Result<Self::Output> {
@@ -175,12 +171,8 @@ impl LogPosition {
 impl Operation for ReadIndex {
     type Output = LogPosition;
 
-    fn effect(&self) -> Effect {
-        Effect::ReadOnly
-    }
-
-    fn lane(&self) -> Lane {
-        Lane::ReadIndex
+    fn effect_and_lane(&self) -> (Effect, Lane) {
+        (Effect::ReadOnly, Lane::ReadIndex)
     }
 
     async fn execute(&self, leader: &Service, _: &Requester) -> Result<LogPosition> {
@@ -200,12 +192,8 @@ pub(super) struct FollowerReadIndex {
 impl Operation for FollowerReadIndex {
     type Output = LogPosition;
 
-    fn effect(&self) -> Effect {
-        Effect::ReadOnly
-    }
-
-    fn lane(&self) -> Lane {
-        Lane::ReadIndex
+    fn effect_and_lane(&self) -> (Effect, Lane) {
+        (Effect::ReadOnly, Lane::ReadIndex)
     }
 
     async fn execute(&self, leader: &Service, _: &Requester) -> Result<LogPosition> {
@@ -221,12 +209,8 @@ pub(super) struct RefreshKeys(KeySource);
 impl Operation for RefreshKeys {
     type Output = LogPosition;
 
-    fn effect(&self) -> Effect {
-        Effect::ReadOnly
-    }
-
-    fn lane(&self) -> Lane {
-        Lane::Query
+    fn effect_and_lane(&self) -> (Effect, Lane) {
+        (Effect::ReadOnly, Lane::Query)
     }
 
     async fn execute(&self, leader: &Service, requester: &Requester) -> Result<LogPosition> {

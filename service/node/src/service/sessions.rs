@@ -226,12 +226,8 @@ pub(super) struct CreateSession {
 impl Operation for CreateSession {
     type Output = Revised<(SessionInfo, bool)>;
 
-    fn effect(&self) -> Effect {
-        Effect::Idempotent
-    }
-
-    fn lane(&self) -> Lane {
-        Lane::Write
+    fn effect_and_lane(&self) -> (Effect, Lane) {
+        (Effect::Idempotent, Lane::Write)
     }
 
     async fn execute(&self, leader: &Service, requester: &Requester) -> Result<Self::Output> {
@@ -270,12 +266,8 @@ pub(super) struct Keepalive {
 impl Operation for Keepalive {
     type Output = Option<Renewed>;
 
-    fn effect(&self) -> Effect {
-        Effect::Idempotent
-    }
-
-    fn lane(&self) -> Lane {
-        if self.may_wait_for_disk { Lane::Release } else { Lane::Lease }
+    fn effect_and_lane(&self) -> (Effect, Lane) {
+        (Effect::Idempotent, if self.may_wait_for_disk { Lane::Release } else { Lane::Lease })
     }
 
     async fn execute(&self, leader: &Service, requester: &Requester) -> Result<Option<Renewed>> {

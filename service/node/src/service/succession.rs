@@ -258,12 +258,8 @@ impl Service {
 impl Operation for NoteOldMember {
     type Output = ();
 
-    fn effect(&self) -> Effect {
-        Effect::Idempotent
-    }
-
-    fn lane(&self) -> Lane {
-        Lane::Admin
+    fn effect_and_lane(&self) -> (Effect, Lane) {
+        (Effect::Idempotent, Lane::Admin)
     }
 
     async fn execute(&self, leader: &Service, _: &Requester) -> Result<()> {
@@ -306,13 +302,14 @@ impl Succeed {
 impl Operation for Succeed {
     type Output = Revised<AsJson<SuccessionView>>;
 
-    fn effect(&self) -> Effect {
+    fn effect_and_lane(&self) -> (Effect, Lane) {
         // A repeated limit could undo the change of another administrator.
-        if matches!(self.command, SuccessionCommand::HandOver(_)) { Effect::Idempotent } else { Effect::Once }
-    }
-
-    fn lane(&self) -> Lane {
-        Lane::Admin
+        let effect = if matches!(self.command, SuccessionCommand::HandOver(_)) {
+            Effect::Idempotent
+        } else {
+            Effect::Once
+        };
+        (effect, Lane::Admin)
     }
 
     async fn execute(&self, leader: &Service, requester: &Requester) -> Result<Self::Output> {

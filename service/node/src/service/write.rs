@@ -63,24 +63,19 @@ impl Propose {
 impl Operation for Propose {
     type Output = Revised<Success>;
 
-    fn effect(&self) -> Effect {
-        if self.replay.is_some() || self.command.class().is_repeatable {
-            Effect::Idempotent
-        } else {
-            Effect::Once
-        }
-    }
-
-    fn lane(&self) -> Lane {
+    fn effect_and_lane(&self) -> (Effect, Lane) {
+        let class = self.command.class();
+        let effect =
+            if self.replay.is_some() || class.is_repeatable { Effect::Idempotent } else { Effect::Once };
         if let Command::Txn(txn) = self.command.inner()
             && txn.success.iter().chain(&txn.failure).any(|op| matches!(op, TxnOp::Get { .. }))
         {
             // A small request can have a result of several megabytes.
-            return Lane::Query;
+            return (effect, Lane::Query);
         }
         // A confirmation and a downgrade are as small as a release, and other clients wait for them too.
-        let class = self.command.class();
-        if class.frees || (class.is_urgent && class.is_repeatable) { Lane::Release } else { Lane::Write }
+        let is_release = class.frees || (class.is_urgent && class.is_repeatable);
+        (effect, if is_release { Lane::Release } else { Lane::Write })
     }
 
     fn lane_from(&self, node: &Service) -> Lane {

@@ -17,8 +17,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use holdfast_core::{Member, NodeId};
-use holdfast_peer::{CallChannel, Peer, PeerPool};
+use holdfast_peer::{CallChannel, Peer};
 use holdfast_storage::log_db::LogDb;
 use holdfast_storage::log_sync::SyncStats;
 use holdfast_storage::record::RecordKind;
@@ -74,7 +73,6 @@ impl Encoded for DiskReport {
 /// This node's view of its own disk and those of the other members.
 #[derive(Debug, Default)]
 pub(super) struct DiskState {
-    own_sync: Mutex<Option<Duration>>,
     /// On the leader: whether so many other members are full that no quorum can store more data.
     others_are_full: AtomicBool,
     /// The admission limits of this node's log.
@@ -99,11 +97,6 @@ impl Handle {
         self.inner.log.stats()
     }
 
-    /// Overrides the sync latency that this node measures and reports.
-    pub fn set_sync_latency(&self, sync: Option<Duration>) {
-        *self.inner.disks.own_sync.lock() = sync;
-    }
-
     /// Records whether so many other members are full that no quorum can store more data. Returns the previous value.
     pub fn set_others_full(&self, full: bool) -> bool {
         self.inner.disks.others_are_full.swap(full, Ordering::Relaxed)
@@ -117,19 +110,8 @@ impl Handle {
 
     /// Returns this node's disk report.
     pub fn disk_report(&self) -> DiskReport {
-        let sync = *self.inner.disks.own_sync.lock();
-        let sync = sync.or_else(|| Some(self.syncs().expected()));
+        let sync = Some(self.syncs().expected());
         DiskReport { has_space: self.inner.data.space().fullness == Fullness::Ample, sync }
-    }
-
-    /// Fetches the disk report of another member. Returns `None` if the call fails.
-    pub async fn fetch_disk_report(
-        &self,
-        peers: &PeerPool,
-        node: NodeId,
-        member: &Member,
-    ) -> Option<DiskReport> {
-        disk_report_of(&peers.peer(node, &member.peer)).await
     }
 
     /// The databases of this node.

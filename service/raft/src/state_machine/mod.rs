@@ -113,40 +113,26 @@ pub(super) struct StateMachineParts {
 impl StateMachine {
     /// Loads the state machine from the stored state.
     pub(super) fn load(parts: StateMachineParts) -> io::Result<Self> {
-        let StateMachineParts {
-            state,
-            hash_tracker,
-            data,
-            log,
-            snapshots,
-            catch_up_tracker,
-            counters,
-            applied,
-            lineage,
-            policy,
-            releases_changed,
-            notices,
-        } = parts;
-        let machine = load_machine(&state.current())?;
+        let machine = load_machine(&parts.state.current())?;
         let mut loaded = Self {
-            flushed: log.flushed(),
-            state,
+            flushed: parts.log.flushed(),
+            state: parts.state,
             machine,
             last_applied: None,
             membership: StoredMembership::default(),
             milestones: Milestones::default(),
             hash: StoredHash::default(),
-            hash_tracker,
-            data,
-            log,
-            snapshots,
-            catch_up_tracker,
-            counters,
-            applied,
-            lineage,
-            policy,
-            releases_changed,
-            notices,
+            hash_tracker: parts.hash_tracker,
+            data: parts.data,
+            log: parts.log,
+            snapshots: parts.snapshots,
+            catch_up_tracker: parts.catch_up_tracker,
+            counters: parts.counters,
+            applied: parts.applied,
+            lineage: parts.lineage,
+            policy: parts.policy,
+            releases_changed: parts.releases_changed,
+            notices: parts.notices,
         };
         loaded.publish_policy();
         loaded.read_applied()?;

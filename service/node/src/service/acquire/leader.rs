@@ -77,13 +77,9 @@ pub(in crate::service) struct Enqueue {
 impl Operation for Enqueue {
     type Output = Revised<Acquired>;
 
-    fn effect(&self) -> Effect {
+    fn effect_and_lane(&self) -> (Effect, Lane) {
         // The claim id identifies a repeated request, so it needs no idempotency key.
-        Effect::Idempotent
-    }
-
-    fn lane(&self) -> Lane {
-        Lane::Write
+        (Effect::Idempotent, Lane::Write)
     }
 
     async fn execute(&self, leader: &Service, requester: &Requester) -> Result<Revised<Acquired>> {
@@ -172,12 +168,8 @@ pub(in crate::service) struct Requeue {
 impl Operation for Requeue {
     type Output = Revised<Acquired>;
 
-    fn effect(&self) -> Effect {
-        Effect::Idempotent
-    }
-
-    fn lane(&self) -> Lane {
-        Lane::Write
+    fn effect_and_lane(&self) -> (Effect, Lane) {
+        (Effect::Idempotent, Lane::Write)
     }
 
     async fn execute(&self, leader: &Service, requester: &Requester) -> Result<Revised<Acquired>> {
@@ -215,12 +207,8 @@ pub(in crate::service) enum WaitProgress {
 impl Operation for RenewWait {
     type Output = WaitProgress;
 
-    fn effect(&self) -> Effect {
-        Effect::Idempotent
-    }
-
-    fn lane(&self) -> Lane {
-        Lane::Lease
+    fn effect_and_lane(&self) -> (Effect, Lane) {
+        (Effect::Idempotent, Lane::Lease)
     }
 
     async fn execute(&self, leader: &Service, requester: &Requester) -> Result<WaitProgress> {
@@ -247,12 +235,8 @@ pub(in crate::service) struct EndWait {
 impl Operation for EndWait {
     type Output = Revised<Acquired>;
 
-    fn effect(&self) -> Effect {
-        Effect::Idempotent
-    }
-
-    fn lane(&self) -> Lane {
-        Lane::Release
+    fn effect_and_lane(&self) -> (Effect, Lane) {
+        (Effect::Idempotent, Lane::Release)
     }
 
     async fn execute(&self, leader: &Service, _: &Requester) -> Result<Revised<Acquired>> {
@@ -297,12 +281,8 @@ pub(in crate::service) struct DropWait {
 impl Operation for DropWait {
     type Output = ();
 
-    fn effect(&self) -> Effect {
-        Effect::Idempotent
-    }
-
-    fn lane(&self) -> Lane {
-        Lane::Lease
+    fn effect_and_lane(&self) -> (Effect, Lane) {
+        (Effect::Idempotent, Lane::Lease)
     }
 
     async fn execute(&self, leader: &Service, _: &Requester) -> Result<()> {

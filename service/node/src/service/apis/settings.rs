@@ -67,12 +67,8 @@ impl Operation for GetSettings {
     type Output = Settings;
     const NEEDS_LEADER: bool = false;
 
-    fn effect(&self) -> Effect {
-        Effect::ReadOnly
-    }
-
-    fn lane(&self) -> Lane {
-        Lane::Admin
+    fn effect_and_lane(&self) -> (Effect, Lane) {
+        (Effect::ReadOnly, Lane::Admin)
     }
 
     async fn execute(&self, member: &Service, _: &Requester) -> Result<Settings> {

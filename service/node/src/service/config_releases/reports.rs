@@ -72,13 +72,9 @@ pub(in crate::service) struct RecordReport(NamespaceName, AsJson<ConsumerReport>
 impl Operation for RecordReport {
     type Output = Revision;
 
-    fn effect(&self) -> Effect {
+    fn effect_and_lane(&self) -> (Effect, Lane) {
         // A report changes only the leader's memory, and `record` ignores an outdated one, so it is safe to repeat.
-        Effect::ReadOnly
-    }
-
-    fn lane(&self) -> Lane {
-        Lane::Write
+        (Effect::ReadOnly, Lane::Write)
     }
 
     async fn execute(&self, leader: &Service, requester: &Requester) -> Result<Revision> {
@@ -101,12 +97,8 @@ pub(in crate::service) struct RecordReportWithoutVote(RecordReport);
 impl Operation for RecordReportWithoutVote {
     type Output = Revision;
 
-    fn effect(&self) -> Effect {
-        self.0.effect()
-    }
-
-    fn lane(&self) -> Lane {
-        self.0.lane()
+    fn effect_and_lane(&self) -> (Effect, Lane) {
+        self.0.effect_and_lane()
     }
 
     async fn execute(&self, leader: &Service, requester: &Requester) -> Result<Revision> {

@@ -64,9 +64,16 @@ pub(super) trait Operation: Tagged {
     /// Whether other nodes reject it.
     const NEEDS_LEADER: bool = true;
 
-    fn effect(&self) -> Effect;
+    /// Returns whether it may be repeated, and the lane in which it is forwarded.
+    fn effect_and_lane(&self) -> (Effect, Lane);
 
-    fn lane(&self) -> Lane;
+    fn effect(&self) -> Effect {
+        self.effect_and_lane().0
+    }
+
+    fn lane(&self) -> Lane {
+        self.effect_and_lane().1
+    }
 
     /// Returns its lane, where that also depends on the state of the node that forwards it.
     fn lane_from(&self, _node: &Service) -> Lane {
@@ -177,12 +184,8 @@ pub(super) struct Ping;
 impl Operation for Ping {
     type Output = ();
 
-    fn effect(&self) -> Effect {
-        Effect::ReadOnly
-    }
-
-    fn lane(&self) -> Lane {
-        Lane::Lease
+    fn effect_and_lane(&self) -> (Effect, Lane) {
+        (Effect::ReadOnly, Lane::Lease)
     }
 
     async fn execute(&self, _: &Service, _: &Requester) -> Result<()> {
