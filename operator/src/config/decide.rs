@@ -12,6 +12,7 @@
 use holdfast_crds::cluster::Deletion;
 use holdfast_crds::config::{ConflictPolicy, DriftPolicy};
 use sha2::{Digest, Sha256};
+use strum::IntoStaticStr;
 
 use crate::condition::ConditionStatus;
 
@@ -149,7 +150,8 @@ impl SyncProblem {
 }
 
 /// Reason of the `Synced` condition of a key that is not in sync.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, IntoStaticStr)]
+#[strum(const_into_str)]
 pub(super) enum SyncReason {
     /// The key already existed with another value.
     Conflict,
@@ -173,17 +175,7 @@ pub(super) enum SyncReason {
 impl SyncReason {
     /// Returns the reason as it appears in conditions and events.
     pub(super) const fn name(self) -> &'static str {
-        match self {
-            Self::Conflict => "Conflict",
-            Self::Drifted => "Drifted",
-            Self::Duplicate => "Duplicate",
-            Self::InvalidSpec => "InvalidSpec",
-            Self::SourceMissing => "SourceMissing",
-            Self::ClusterNotFound => "ClusterNotFound",
-            Self::ClusterUnavailable => "ClusterUnavailable",
-            Self::NamespaceNotFound => "NamespaceNotFound",
-            Self::Refused => "Refused",
-        }
+        self.into_str()
     }
 
     /// Whether the key stays out of sync until a user acts. A missing cluster, namespace or source may be applied in

@@ -25,6 +25,7 @@ use std::time::Duration;
 use holdfast_error::{Result, ServiceError};
 use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
+use strum::VariantArray;
 use tokio::time::Instant;
 
 pub use self::account::{Account, Share};
@@ -48,7 +49,7 @@ const QUEUE_TIMEOUT_MAX: Duration = Duration::from_secs(30);
 const PATIENT_TIMEOUT: Duration = Duration::from_secs(3_600);
 
 /// An admission limit.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, VariantArray)]
 pub enum Limit {
     /// Requests that work.
     Work,
@@ -65,15 +66,7 @@ pub enum Limit {
 }
 
 impl Limit {
-    pub const ALL: [Self; 7] = [
-        Self::Work,
-        Self::Waits,
-        Self::Bodies,
-        Self::Responses,
-        Self::Connections,
-        Self::Backups,
-        Self::Account,
-    ];
+    pub const ALL: [Self; Self::VARIANTS.len()] = *Self::VARIANTS.first_chunk().expect("same length");
 
     /// Returns the value of the limit's metric label.
     pub const fn label(self) -> &'static str {

@@ -7,6 +7,7 @@
 use std::{fmt, str::FromStr};
 
 use serde::{Deserialize, Serialize};
+use strum::{IntoStaticStr, VariantArray};
 
 use crate::{
     access::{QuotaView, Right},
@@ -18,9 +19,23 @@ use crate::{
 
 /// Identifies why a request was rejected or failed. Clients match on this list exhaustively, so every code is
 /// documented in the API reference.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Hash,
+    Serialize,
+    Deserialize,
+    VariantArray,
+    IntoStaticStr,
+)]
 #[cfg_attr(feature = "schema", derive(utoipa::ToSchema))]
 #[serde(rename_all = "kebab-case")]
+#[strum(const_into_str, serialize_all = "kebab-case")]
 pub enum ErrorCode {
     /// The request body is not valid JSON.
     InvalidJson,
@@ -120,108 +135,12 @@ pub enum ErrorCode {
 
 impl ErrorCode {
     /// All codes, sorted by HTTP status.
-    pub const ALL: [Self; 47] = [
-        Self::InvalidJson,
-        Self::InvalidField,
-        Self::InvalidName,
-        Self::InvalidHeader,
-        Self::FutureRevision,
-        Self::Unauthenticated,
-        Self::Forbidden,
-        Self::NamespaceNotFound,
-        Self::SessionNotFound,
-        Self::ClaimNotFound,
-        Self::KeyNotFound,
-        Self::MemberNotFound,
-        Self::RouteNotFound,
-        Self::MethodNotAllowed,
-        Self::WaitTimeout,
-        Self::SessionExists,
-        Self::ClaimConflict,
-        Self::LockHeld,
-        Self::LockModeConflict,
-        Self::WouldDeadlock,
-        Self::NamespaceNotEmpty,
-        Self::IdempotencyInFlight,
-        Self::AlreadyBootstrapped,
-        Self::ChangeInFlight,
-        Self::NotCaughtUp,
-        Self::WouldLoseQuorum,
-        Self::LastVoter,
-        Self::ClaimEnded,
-        Self::SessionExpired,
-        Self::RevisionCompacted,
-        Self::HistoryChanged,
-        Self::RevisionMismatch,
-        Self::StaleToken,
-        Self::TokenMismatch,
-        Self::MembershipChanged,
-        Self::TooLarge,
-        Self::UnsupportedMediaType,
-        Self::OutOfRange,
-        Self::IdempotencyKeyReused,
-        Self::QueueFull,
-        Self::Overloaded,
-        Self::NoLeader,
-        Self::ShuttingDown,
-        Self::NotBootstrapped,
-        Self::RevisionNotReached,
-        Self::OutcomeUnknown,
-        Self::DiskReserve,
-    ];
+    pub const ALL: [Self; Self::VARIANTS.len()] = *Self::VARIANTS.first_chunk().expect("same length");
 
     /// Returns the code as it appears in JSON, such as `lock-held`.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::InvalidJson => "invalid-json",
-            Self::InvalidField => "invalid-field",
-            Self::InvalidName => "invalid-name",
-            Self::InvalidHeader => "invalid-header",
-            Self::FutureRevision => "future-revision",
-            Self::Unauthenticated => "unauthenticated",
-            Self::Forbidden => "forbidden",
-            Self::NamespaceNotFound => "namespace-not-found",
-            Self::SessionNotFound => "session-not-found",
-            Self::ClaimNotFound => "claim-not-found",
-            Self::KeyNotFound => "key-not-found",
-            Self::MemberNotFound => "member-not-found",
-            Self::RouteNotFound => "route-not-found",
-            Self::MethodNotAllowed => "method-not-allowed",
-            Self::WaitTimeout => "wait-timeout",
-            Self::SessionExists => "session-exists",
-            Self::ClaimConflict => "claim-conflict",
-            Self::LockHeld => "lock-held",
-            Self::LockModeConflict => "lock-mode-conflict",
-            Self::WouldDeadlock => "would-deadlock",
-            Self::NamespaceNotEmpty => "namespace-not-empty",
-            Self::IdempotencyInFlight => "idempotency-in-flight",
-            Self::AlreadyBootstrapped => "already-bootstrapped",
-            Self::ChangeInFlight => "change-in-flight",
-            Self::NotCaughtUp => "not-caught-up",
-            Self::WouldLoseQuorum => "would-lose-quorum",
-            Self::LastVoter => "last-voter",
-            Self::ClaimEnded => "claim-ended",
-            Self::SessionExpired => "session-expired",
-            Self::RevisionCompacted => "revision-compacted",
-            Self::HistoryChanged => "history-changed",
-            Self::TooLarge => "too-large",
-            Self::RevisionMismatch => "revision-mismatch",
-            Self::StaleToken => "stale-token",
-            Self::TokenMismatch => "token-mismatch",
-            Self::MembershipChanged => "membership-changed",
-            Self::UnsupportedMediaType => "unsupported-media-type",
-            Self::OutOfRange => "out-of-range",
-            Self::IdempotencyKeyReused => "idempotency-key-reused",
-            Self::QueueFull => "queue-full",
-            Self::Overloaded => "overloaded",
-            Self::NoLeader => "no-leader",
-            Self::ShuttingDown => "shutting-down",
-            Self::NotBootstrapped => "not-bootstrapped",
-            Self::RevisionNotReached => "revision-not-reached",
-            Self::OutcomeUnknown => "outcome-unknown",
-            Self::DiskReserve => "disk-reserve",
-        }
+        self.into_str()
     }
 
     /// Returns the HTTP status that is always sent with this code.

@@ -1,9 +1,11 @@
 //! The reasons for dropping a received gossip message.
 
 use holdfast_core::gossip::DecodeError;
+use strum::{IntoStaticStr, VariantArray};
 
 /// The reason for dropping a message. Dropping is harmless, because gossip repeats its information.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, VariantArray, IntoStaticStr)]
+#[strum(const_into_str, serialize_all = "kebab-case")]
 pub enum DropReason {
     /// None of this node's keys decrypts it, or only one of the two nodes has keys.
     WrongKey,
@@ -22,27 +24,11 @@ pub enum DropReason {
 }
 
 impl DropReason {
-    pub const ALL: [Self; 7] = [
-        Self::WrongKey,
-        Self::Replay,
-        Self::TooOld,
-        Self::OtherCluster,
-        Self::OtherNode,
-        Self::OtherVersion,
-        Self::Malformed,
-    ];
+    pub const ALL: [Self; Self::VARIANTS.len()] = *Self::VARIANTS.first_chunk().expect("same length");
 
     /// Returns the metric label.
     pub const fn name(self) -> &'static str {
-        match self {
-            Self::WrongKey => "wrong-key",
-            Self::Replay => "replay",
-            Self::TooOld => "too-old",
-            Self::OtherCluster => "other-cluster",
-            Self::OtherNode => "other-node",
-            Self::OtherVersion => "other-version",
-            Self::Malformed => "malformed",
-        }
+        self.into_str()
     }
 }
 

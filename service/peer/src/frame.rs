@@ -16,6 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
+use strum::VariantArray;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufWriter, ReadHalf, WriteHalf};
 
 use crate::limits::{FRAME_BYTES_MAX, HELLO_FRAME_BYTES_MAX};
@@ -41,7 +42,7 @@ const WRITE_BUFFER_BYTES: usize = 64 << 10;
 const READ_BUFFER_BYTES: usize = 64 << 10;
 
 /// The type of a frame. The numbers are on the wire.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, VariantArray)]
 #[repr(u8)]
 pub(super) enum FrameType {
     /// The dialer names both nodes.
@@ -77,23 +78,7 @@ pub(super) enum FrameType {
 }
 
 impl FrameType {
-    const ALL: [Self; 15] = [
-        Self::Hello,
-        Self::HelloAck,
-        Self::HelloRefused,
-        Self::Request,
-        Self::Response,
-        Self::TransferBegin,
-        Self::TransferReady,
-        Self::TransferChunk,
-        Self::TransferFileEnd,
-        Self::TransferFinish,
-        Self::TransferWorking,
-        Self::TransferResponse,
-        Self::TransferFailed,
-        Self::HelloChallenge,
-        Self::HelloProof,
-    ];
+    const ALL: [Self; Self::VARIANTS.len()] = *Self::VARIANTS.first_chunk().expect("same length");
 
     /// The number on the wire.
     pub(super) const fn code(self) -> u8 {

@@ -28,6 +28,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use holdfast_runtime::keys::{KeyRing, SecretKey};
 use holdfast_runtime::tls::ChannelBinding;
 use holdfast_types::NodeId;
+use strum::{IntoStaticStr, VariantArray};
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use crate::frame::{Frame, FrameError, FrameType, FramedStream, PROTOCOL_VERSION};
@@ -204,8 +205,9 @@ pub enum HandshakeRejection {
 }
 
 /// A [`HandshakeRejection`] without its values, as a label. The numbers are on the wire.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, VariantArray, IntoStaticStr)]
 #[repr(u8)]
+#[strum(const_into_str, serialize_all = "kebab-case")]
 pub enum RejectionReason {
     /// See [`HandshakeRejection::WrongNode`].
     WrongNode = 1,
@@ -228,31 +230,11 @@ pub enum RejectionReason {
 }
 
 impl RejectionReason {
-    pub const ALL: [Self; 9] = [
-        Self::WrongNode,
-        Self::WrongCluster,
-        Self::UnsupportedVersion,
-        Self::Removed,
-        Self::NotAccepting,
-        Self::Busy,
-        Self::KeyRequired,
-        Self::NoKey,
-        Self::WrongKey,
-    ];
+    pub const ALL: [Self; Self::VARIANTS.len()] = *Self::VARIANTS.first_chunk().expect("same length");
 
     /// The label in metrics.
     pub const fn name(self) -> &'static str {
-        match self {
-            Self::WrongNode => "wrong-node",
-            Self::WrongCluster => "wrong-cluster",
-            Self::UnsupportedVersion => "unsupported-version",
-            Self::Removed => "removed",
-            Self::NotAccepting => "not-accepting",
-            Self::Busy => "busy",
-            Self::KeyRequired => "key-required",
-            Self::NoKey => "no-key",
-            Self::WrongKey => "wrong-key",
-        }
+        self.into_str()
     }
 
     /// The number on the wire, from 1 without gaps.

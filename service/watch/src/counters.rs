@@ -2,6 +2,8 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use strum::VariantArray;
+
 /// A kind of frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FrameKind {
@@ -16,7 +18,7 @@ pub enum FrameKind {
 }
 
 /// The reason why a stream ended.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, VariantArray)]
 pub enum EndKind {
     /// Its session ended or its namespace was deleted.
     Over,
@@ -61,16 +63,7 @@ impl FrameKind {
 
 impl EndKind {
     /// Every kind.
-    pub const ALL: [Self; 8] = [
-        Self::Over,
-        Self::SlowReader,
-        Self::ShuttingDown,
-        Self::Isolated,
-        Self::Compacted,
-        Self::HistoryChanged,
-        Self::Failed,
-        Self::Denied,
-    ];
+    pub const ALL: [Self; Self::VARIANTS.len()] = *Self::VARIANTS.first_chunk().expect("same length");
 
     /// The kind as a label.
     pub const fn name(self) -> &'static str {

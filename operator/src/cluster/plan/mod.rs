@@ -43,15 +43,15 @@ mod volumes;
 use std::time::Duration;
 
 use jiff::Timestamp;
+use strum::IntoStaticStr;
 
+use crate::cluster::desired::Desired;
+use crate::cluster::observed::Observed;
 pub use history::remember;
 pub use intent::{IntentState, intent_state};
 pub use recovery::step::RecoveryStep;
 pub(crate) use situation::{Situation, kube_node_remedy};
 pub use step::{DeletionWay, PodReason, Step};
-
-use crate::cluster::desired::Desired;
-use crate::cluster::observed::Observed;
 
 /// Requeue delay while the plan is blocked.
 const REQUEUE_BLOCKED: Duration = Duration::from_secs(3);
@@ -118,7 +118,8 @@ pub struct Blocked {
 }
 
 /// The operation that a step is part of. The phase and the `Progressing` condition name it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, IntoStaticStr)]
+#[strum(const_into_str)]
 pub enum Activity {
     /// No operation is in progress.
     Idle,
@@ -152,26 +153,13 @@ impl Activity {
     /// Returns the name used in the status.
     #[must_use]
     pub const fn name(self) -> &'static str {
-        match self {
-            Self::Idle => "Idle",
-            Self::Founding => "Founding",
-            Self::Restoring => "Restoring",
-            Self::Recovering => "Recovering",
-            Self::ScalingOut => "ScalingOut",
-            Self::ScalingIn => "ScalingIn",
-            Self::RollingUpdate => "RollingUpdate",
-            Self::Replacing => "Replacing",
-            Self::Restarting => "Restarting",
-            Self::GrowingVolumes => "GrowingVolumes",
-            Self::Hibernating => "Hibernating",
-            Self::Waking => "Waking",
-            Self::Deleting => "Deleting",
-        }
+        self.into_str()
     }
 }
 
 /// A safety check that can block a step. The CRD documents each by its name.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, IntoStaticStr)]
+#[strum(const_into_str)]
 pub enum Guard {
     /// `spec.paused` is set.
     Paused,
@@ -242,39 +230,7 @@ impl Guard {
     /// Returns the name used in the status, in events and by `kubectl holdfast why`.
     #[must_use]
     pub const fn name(self) -> &'static str {
-        match self {
-            Self::Paused => "Paused",
-            Self::InvalidSpec => "InvalidSpec",
-            Self::OwnedByOtherOperator => "OwnedByOtherOperator",
-            Self::KeysMissing => "KeysMissing",
-            Self::ForeignData => "ForeignData",
-            Self::AllDataLost => "AllDataLost",
-            Self::QuorumLost => "QuorumLost",
-            Self::Unreachable => "Unreachable",
-            Self::InFlight => "InFlight",
-            Self::QuorumMargin => "QuorumMargin",
-            Self::VoterNotHealthy => "VoterNotHealthy",
-            Self::CatchingUp => "CatchingUp",
-            Self::UpdateStalled => "UpdateStalled",
-            Self::Evidence => "Evidence",
-            Self::ReplacementRate => "ReplacementRate",
-            Self::ManualRepair => "ManualRepair",
-            Self::ClaimTerminating => "ClaimTerminating",
-            Self::MachineUnreachable => "MachineUnreachable",
-            Self::VolumeExpansion => "VolumeExpansion",
-            Self::RestoreFailed => "RestoreFailed",
-            Self::EarlierResource => "EarlierResource",
-            Self::PodBlocked => "PodBlocked",
-            Self::ApplyFailed => "ApplyFailed",
-            Self::ImageTooOld => "ImageTooOld",
-            Self::CertificateUnavailable => "CertificateUnavailable",
-            Self::Securing => "Securing",
-            Self::ApiUnavailable => "ApiUnavailable",
-            Self::EncryptionKeyMissing => "EncryptionKeyMissing",
-            Self::NoProgress => "NoProgress",
-            Self::SwitchRefused => "SwitchRefused",
-            Self::Retired => "Retired",
-        }
+        self.into_str()
     }
 }
 

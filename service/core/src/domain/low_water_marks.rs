@@ -11,6 +11,8 @@
 use std::ops::Range;
 use std::sync::Arc;
 
+use strum::VariantArray;
+
 use crate::domain::sessions::tombstone::{CLASS_IDLE_LOCKS, CLASS_TOMBSTONES};
 use crate::domain::tables::key::KeyRange;
 use crate::domain::{Row, Table};
@@ -19,7 +21,7 @@ use crate::domain::{Row, Table};
 const EMPTY: &[u8] = &[u8::MAX; 9];
 
 /// An index whose rows are deleted in key order.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, VariantArray)]
 pub(crate) enum Index {
     /// Tombstones by age.
     Tombstones,
@@ -40,16 +42,7 @@ pub(crate) enum Index {
 }
 
 impl Index {
-    const ALL: [Self; 8] = [
-        Self::Tombstones,
-        Self::IdleLocks,
-        Self::LockDelays,
-        Self::Replays,
-        Self::Superseded,
-        Self::Prunable,
-        Self::Notes,
-        Self::Events,
-    ];
+    const ALL: [Self; Self::VARIANTS.len()] = *Self::VARIANTS.first_chunk().expect("same length");
 
     pub(crate) const fn table(self) -> Table {
         match self {

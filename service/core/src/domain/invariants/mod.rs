@@ -13,11 +13,13 @@ mod versions;
 
 use std::fmt;
 
+use strum::VariantArray;
+
 use crate::domain::Tables;
 use state::DecodedState;
 
 /// An invariant of the state. Its number is stable, because reports refer to it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, VariantArray)]
 #[repr(u8)]
 pub enum Invariant {
     /// Every row and its key can be decoded.
@@ -130,56 +132,7 @@ pub enum Invariant {
 
 impl Invariant {
     /// All of them, in the order of their numbers.
-    pub const ALL: [Self; 48] = [
-        Self::RowsReadable,
-        Self::WithinUnits,
-        Self::OwnerLive,
-        Self::TokenWithinRevision,
-        Self::ClaimHasPlace,
-        Self::PlaceHasClaim,
-        Self::ClaimIsOwned,
-        Self::OwnedIsClaim,
-        Self::OwnedCounted,
-        Self::OwnSession,
-        Self::InReach,
-        Self::SessionOnce,
-        Self::NoneWaitsForFree,
-        Self::DelayIndexed,
-        Self::LastToken,
-        Self::TokenUnique,
-        Self::LockCounted,
-        Self::IdleMarked,
-        Self::HeadIsNewest,
-        Self::VersionChain,
-        Self::StoreCounted,
-        Self::NamespaceCounted,
-        Self::AgeIndexed,
-        Self::SessionTombstonesIndexed,
-        Self::ReplayIndexed,
-        Self::ReservedId,
-        Self::RevisionWithinStore,
-        Self::TimeWithinClock,
-        Self::NamespaceExists,
-        Self::WithinSettings,
-        Self::Founded,
-        Self::SupersededIndexed,
-        Self::PrunableIndexed,
-        Self::ChangesIndexed,
-        Self::KeyIsOwned,
-        Self::EventsKept,
-        Self::KindKept,
-        Self::SetWhole,
-        Self::ValueOfLeader,
-        Self::PolicyValid,
-        Self::OwnerIndexed,
-        Self::UsageCounted,
-        Self::ReplayCharged,
-        Self::NoteCounted,
-        Self::SchemaIndexed,
-        Self::ReleaseIndexed,
-        Self::TreeWhole,
-        Self::VersionListed,
-    ];
+    pub const ALL: [Self; Self::VARIANTS.len()] = *Self::VARIANTS.first_chunk().expect("same length");
 
     /// Its number.
     #[must_use]

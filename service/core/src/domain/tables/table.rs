@@ -3,10 +3,12 @@
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
+use strum::VariantArray;
+
 use crate::domain::tables::record::carried_checksum;
 
 /// One table. The number is the first byte of a row's key on disk, so it is a format: never renumber.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, VariantArray)]
 #[repr(u8)]
 pub enum Table {
     /// One row: revision, clock, level, settings, identity, counters.
@@ -145,74 +147,7 @@ pub enum Table {
 
 impl Table {
     /// All tables, in the order of their numbers.
-    pub const ALL: [Self; 66] = [
-        Self::Meta,
-        Self::Namespace,
-        Self::Session,
-        Self::SessionClaim,
-        Self::SessionTombstone,
-        Self::Lock,
-        Self::Holder,
-        Self::Queue,
-        Self::Claim,
-        Self::ElectionValue,
-        Self::SessionClaimTombstone,
-        Self::Age,
-        Self::LockDelay,
-        Self::ConfigHead,
-        Self::ConfigVersion,
-        Self::Replay,
-        Self::ReplayAge,
-        Self::RemovedNode,
-        Self::ConfigChange,
-        Self::Superseded,
-        Self::Prunable,
-        Self::SessionKey,
-        Self::Event,
-        Self::Policy,
-        Self::SessionOwner,
-        Self::OwnedSession,
-        Self::AccountUsage,
-        Self::NamespaceBytes,
-        Self::AccountReplay,
-        Self::ReplayAccount,
-        Self::Note,
-        Self::Schemas,
-        Self::SchemaDocument,
-        Self::EtcdFloor,
-        Self::EtcdMember,
-        Self::Retention,
-        Self::Compacted,
-        Self::CompactedFolder,
-        Self::Releases,
-        Self::ReleaseItems,
-        Self::ReleasedPrefixes,
-        Self::Rollout,
-        Self::SecretPrefixes,
-        Self::Tree,
-        Self::Znode,
-        Self::ZnodeChildren,
-        Self::DueContainer,
-        Self::TreeSession,
-        Self::Hold,
-        Self::QueuedHold,
-        Self::TreeCredential,
-        Self::RolloutProgress,
-        Self::RolloutHistory,
-        Self::VersionLog,
-        Self::Conversion,
-        Self::EventChunk,
-        Self::Encryption,
-        Self::OperatingState,
-        Self::Succession,
-        Self::RolloutOptions,
-        Self::EtcdNamespace,
-        Self::ZnodeTtl,
-        Self::LongestLease,
-        Self::Revocation,
-        Self::SessionRevocation,
-        Self::ProvisionalClaim,
-    ];
+    pub const ALL: [Self; Self::VARIANTS.len()] = *Self::VARIANTS.first_chunk().expect("same length");
 
     /// The table's number on disk.
     #[must_use]
