@@ -99,8 +99,6 @@ pub enum ErrorCode {
     RevisionCompacted,
     /// The watch cannot resume because the store was restored from a backup.
     HistoryChanged,
-    /// The request body, or the result of a transaction, exceeds its size limit.
-    TooLarge,
     /// An `If-Match` or `If-None-Match` precondition failed. `revision` is the key's `mod_revision`.
     RevisionMismatch,
     /// The fencing token in `Holdfast-Guard` does not belong to a current holder of the lock.
@@ -109,6 +107,8 @@ pub enum ErrorCode {
     TokenMismatch,
     /// The current membership differs from the one the request expects.
     MembershipChanged,
+    /// The request body, or the result of a transaction, exceeds its size limit.
+    TooLarge,
     /// The route does not accept the request's `Content-Type`.
     UnsupportedMediaType,
     /// A number is outside its allowed range.

@@ -124,8 +124,7 @@ fn tenants_and_certificates_restart_no_pod_and_an_opened_cluster_gets_its_old_te
 /// A member ignores an unknown variable, so a misspelled one would go unnoticed.
 #[test]
 fn a_member_reads_every_variable_of_its_pod() {
-    let sources =
-        ["node/src/config/args", "node/src/config/raft", "node/src/config/security_args", "cli/src/target"];
+    let sources = ["config/src/args", "config/src/raft", "config/src/security_args", "cli/src/target"];
     let sources = sources.map(|file| read(&package().join(format!("../service/{file}.rs"))));
     let desired = desired("secured");
     let template = pod_template(&desired.identity, &desired.pods);

@@ -231,9 +231,9 @@ async fn an_overloaded_leader_admits_the_releases_of_every_protocol() {
     let found = Command::Found { cluster_id: "c".to_owned(), history_id: 1, settings: Settings::default() };
     let namespace = NamespaceName::default_namespace;
     let etcd = |op| Command::Etcd(EtcdCommand::Txn { namespace: namespace(), txn: EtcdTxn::of(op) });
-    let put = |key, lease| {
+    let put = |key: &str, lease| {
         etcd(EtcdOp::Put(EtcdPut {
-            key: ConfigKey::new(key).unwrap(),
+            key: ConfigKey::from_bytes(key.as_bytes()).unwrap(),
             value: Some(Bytes::new()),
             lease: Some(lease),
             prev_kv: false,

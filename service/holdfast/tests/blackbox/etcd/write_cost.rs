@@ -1,5 +1,7 @@
 //! A write counts for what it makes the members do, not for the size of its request.
 
+use std::time::Duration;
+
 use anyhow::{Result, ensure};
 use holdfast_api::access::Quota;
 use holdfast_etcd_wire::{
@@ -9,6 +11,7 @@ use holdfast_etcd_wire::{
 use holdfast_tests::harness::openapi::send;
 use holdfast_tests::harness::{Access, AccessMode, Binary, Cluster, GrpcClient, NodeOptions, Security};
 use serde_json::json;
+use tokio::time::timeout;
 use tonic::{Code, Status};
 
 use super::{DELETE, REVOKE, TXN, bytes, client, expect_error, follower, get, grant, put, start};
@@ -135,35 +138,34 @@ async fn copied_restored_deleted_and_compared_bytes_count_against_the_write_rate
     futures_util::future::try_join_all(next).await.map(drop)
 }
 
+/// Each account may write one byte per second, so its first delete uses up its rate for minutes.
 #[tokio::test]
-async fn an_account_that_may_not_write_still_releases_its_locks() -> Result<()> {
+async fn an_account_over_its_quota_still_releases_its_lock() -> Result<()> {
     let cluster = super::start_enforced(&[]).await?;
-    let user = super::tenant(&cluster, &cluster.token_with_role("app", "user", Some("default")).await?)?;
-    let lease = super::grant(&user, 600).await?;
-    for (key, lease) in [("mutex/1", lease), ("lock/1", lease), ("plain", 0)] {
-        put(&user, key, "", lease).await?;
-    }
-    let account = Some("token:app".to_owned());
-    cluster
-        .put_record(&Quota {
-            name: "none".to_owned(),
-            account,
-            writes_per_second: Some(0),
-            ..Quota::default()
-        })
-        .await?;
-    let delete = |key| {
-        user.call::<_, Empty>(
-            super::DELETE,
-            DeleteRangeRequest { key: bytes(key), ..DeleteRangeRequest::default() },
-        )
-    };
-    super::expect_error(delete("plain").await, Code::ResourceExhausted, "too many requests")?;
-    // This is all that Go's `Mutex.Unlock` sends.
-    delete("mutex/1").await?;
-    user.call::<_, Empty>("/v3lockpb.Lock/Unlock", UnlockRequest { key: bytes("lock/1") }).await?;
-    for (key, exists) in [("mutex/1", false), ("lock/1", false), ("plain", true)] {
-        ensure!(super::get(&user, key).await?.is_some() == exists, "{key}");
+    for name in ["mutex", "lock"] {
+        let user = super::tenant(&cluster, &cluster.token_with_role(name, "user", Some("default")).await?)?;
+        let (lock, plain) = (format!("{name}/1"), name.repeat(50));
+        put(&user, &lock, "", super::grant(&user, 600).await?).await?;
+        put(&user, &plain, "", 0).await?;
+        let account = Some(format!("token:{name}"));
+        let quota =
+            Quota { name: name.to_owned(), account, write_bytes_per_second: Some(1), ..Quota::default() };
+        cluster.put_record(&quota).await?;
+        let delete = |key: &str| {
+            user.call::<_, Empty>(
+                DELETE,
+                DeleteRangeRequest { key: bytes(key), ..DeleteRangeRequest::default() },
+            )
+        };
+        delete(&plain).await?;
+        ensure!(timeout(Duration::from_millis(500), delete(&plain)).await.is_err(), "other deletes wait");
+        if name == "mutex" {
+            // This is all that Go's `Mutex.Unlock` sends.
+            delete(&lock).await?;
+        } else {
+            user.call::<_, Empty>("/v3lockpb.Lock/Unlock", UnlockRequest { key: bytes(&lock) }).await?;
+        }
+        ensure!(super::get(&user, &lock).await?.is_none(), "{name}");
     }
     Ok(())
 }

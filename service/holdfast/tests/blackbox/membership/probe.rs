@@ -5,7 +5,6 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use holdfast_tests::harness::openapi::send;
-use holdfast_tests::harness::soak::is_too_slow;
 use tokio::task::JoinSet;
 use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
@@ -77,7 +76,7 @@ pub(super) struct ScenarioStep {
     pub(super) quorum_loss: Option<(Instant, Instant)>,
 }
 
-/// Checks the gaps between acknowledged writes, and returns the longest. In the soak, none may exceed [`GAP_MAX`]. A noticeable gap
+/// Checks the gaps between acknowledged writes, and returns the longest. None may exceed [`GAP_MAX`]. A noticeable gap
 /// may start in a step without a kill only if it lasts into a step with one.
 pub(super) fn check_gaps(acknowledged: &[Instant], steps: &[ScenarioStep]) -> Result<Duration> {
     let mut longest = Duration::ZERO;
@@ -94,7 +93,7 @@ pub(super) fn check_gaps(acknowledged: &[Instant], steps: &[ScenarioStep]) -> Re
         // The last write before a step is a little older than the step.
         let within = steps.iter().find(|step| step.from <= pair[0] + 2 * PERIOD && pair[0] <= step.until);
         let name = within.map_or("no step", |step| &step.name);
-        ensure!(!is_too_slow(gap, GAP_MAX), "no write was acknowledged for {gap:?}, beginning in {name}");
+        ensure!(gap <= GAP_MAX, "no write was acknowledged for {gap:?}, beginning in {name}");
         let has_kill = |step: &ScenarioStep| step.has_kill && step.from <= pair[1] && pair[0] <= step.until;
         if let Some(step) = within.filter(|_| !steps.iter().any(has_kill)) {
             ensure!(gap <= NOTICEABLE, "{} cost its clients {gap:?} without a write", step.name);

@@ -110,6 +110,7 @@ async fn write_much(endpoints: &[String]) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "it measures gaps, so it needs the optimized server: make test-all"]
 async fn a_new_leader_is_elected_when_the_transfer_target_dies() -> Result<()> {
     let mut cluster = Cluster::start(3).await?;
     let result = kill_successors(&mut cluster).await;

@@ -33,13 +33,14 @@ async fn a_session_outlives_its_timeout_while_its_writes_wait_for_the_quota() ->
 }
 
 #[tokio::test]
-async fn an_account_that_may_not_write_still_releases_its_lock() -> Result<()> {
+async fn an_account_over_its_quota_still_releases_its_lock() -> Result<()> {
     let cluster = start_secured(1, AccessMode::Enforced, &[]).await?;
     cluster.bind("cn:app", "user", Some("zookeeper")).await?;
     let mut client = connect_tls(&cluster, 0, Some("app"), ConnectRequest::new(40_000)).await?;
-    client.run(Request::create("/lock", "", flags::EPHEMERAL)).await?;
-    let quota = json!({ "account": "cn:app", "writes_per_second": 0 });
-    Api::admin(&cluster, 0)?.put("/v1/access/quotas/none", &quota).await?.expect(200)?;
+    let quota = json!({ "account": "cn:app", "write_bytes_per_second": 1 });
+    Api::admin(&cluster, 0)?.put("/v1/access/quotas/slow", &quota).await?.expect(200)?;
+    // This uses up the rate for minutes, and the share of locks in it too.
+    client.run(Request::create("/lock", vec![0; 200], flags::EPHEMERAL)).await?;
     timeout(TIMEOUT, client.run(Request::new(Op::Delete, "/lock"))).await??;
     ensure!(client.call(Request::new(Op::Exists, "/lock")).await?.error == Code::NO_NODE);
     Ok(())
