@@ -147,6 +147,7 @@ async fn an_account_over_its_quota_still_releases_its_lock() -> Result<()> {
         let (lock, plain) = (format!("{name}/1"), name.repeat(50));
         put(&user, &lock, "", super::grant(&user, 600).await?).await?;
         put(&user, &plain, "", 0).await?;
+        put(&user, "other", "", 0).await?;
         let account = Some(format!("token:{name}"));
         let quota =
             Quota { name: name.to_owned(), account, write_bytes_per_second: Some(1), ..Quota::default() };
@@ -158,7 +159,7 @@ async fn an_account_over_its_quota_still_releases_its_lock() -> Result<()> {
             )
         };
         delete(&plain).await?;
-        ensure!(timeout(Duration::from_millis(500), delete(&plain)).await.is_err(), "other deletes wait");
+        ensure!(timeout(Duration::from_millis(500), delete("other")).await.is_err(), "other deletes wait");
         if name == "mutex" {
             // This is all that Go's `Mutex.Unlock` sends.
             delete(&lock).await?;

@@ -99,7 +99,7 @@ fn methods() -> Result<Vec<(&'static str, &'static str)>> {
         let path = arguments.next()?;
         Some((constant(path).unwrap_or(path), arguments.next()?))
     };
-    Ok(rows.map_while(method).collect())
+    Ok(rows.filter(|row| !row.trim_start().starts_with("//")).map_while(method).collect())
 }
 
 fn txn(success: Vec<RequestOp>) -> TxnRequest {
