@@ -138,31 +138,28 @@ async fn copied_restored_deleted_and_compared_bytes_count_against_the_write_rate
     futures_util::future::try_join_all(next).await.map(drop)
 }
 
-/// Each account may write one byte per second, so its first delete uses up its rate for minutes.
+/// Each account may write one byte per second, so its second put uses up its rate for minutes.
 #[tokio::test]
 async fn an_account_over_its_quota_still_releases_its_lock() -> Result<()> {
     let cluster = super::start_enforced(&[]).await?;
     for name in ["mutex", "lock"] {
         let user = super::tenant(&cluster, &cluster.token_with_role(name, "user", Some("default")).await?)?;
-        let (lock, plain) = (format!("{name}/1"), name.repeat(50));
+        let lock = format!("{name}/1");
         put(&user, &lock, "", super::grant(&user, 600).await?).await?;
-        put(&user, &plain, "", 0).await?;
-        put(&user, "other", "", 0).await?;
         let account = Some(format!("token:{name}"));
         let quota =
             Quota { name: name.to_owned(), account, write_bytes_per_second: Some(1), ..Quota::default() };
         cluster.put_record(&quota).await?;
-        let delete = |key: &str| {
-            user.call::<_, Empty>(
-                DELETE,
-                DeleteRangeRequest { key: bytes(key), ..DeleteRangeRequest::default() },
-            )
-        };
-        delete(&plain).await?;
-        ensure!(timeout(Duration::from_millis(500), delete("other")).await.is_err(), "other deletes wait");
+        put(&user, "plain", "v".repeat(200), 0).await?;
+        let other = timeout(Duration::from_millis(500), put(&user, "plain", "", 0)).await;
+        ensure!(other.is_err(), "other writes wait");
         if name == "mutex" {
             // This is all that Go's `Mutex.Unlock` sends.
-            delete(&lock).await?;
+            user.call::<_, Empty>(
+                DELETE,
+                DeleteRangeRequest { key: bytes(&lock), ..DeleteRangeRequest::default() },
+            )
+            .await?;
         } else {
             user.call::<_, Empty>("/v3lockpb.Lock/Unlock", UnlockRequest { key: bytes(&lock) }).await?;
         }
