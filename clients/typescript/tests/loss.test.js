@@ -80,7 +80,11 @@ test("a grant that has expired behind a blocked event loop is never worked under
 
 test("a scope does not report a loss twice", async (t) => {
   const lock = await node.client(t).lock("twice", { maxHoldMs: 1 });
-  await once(lock.signal, "abort");
+  const { signal } = lock;
+  // The millisecond may have passed already.
+  if (!signal.aborted) {
+    await once(signal, "abort");
+  }
   assert.throws(lock.check, { reason: "max-hold" });
   await lock[Symbol.asyncDispose]();
   assert.deepEqual((await node.api("locks/twice")).holders, []);
