@@ -4,6 +4,7 @@ pub mod access;
 mod bootstrap;
 mod child;
 pub mod cluster;
+pub mod commands;
 pub mod config;
 mod confirm;
 mod descendants;

@@ -6,28 +6,18 @@
 mod manual;
 #[cfg(feature = "server")]
 mod server;
-mod standby;
 
 use std::process::ExitCode;
 
 use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, CommandFactory, FromArgMatches, Parser, Subcommand};
-use holdfast_cli::access::{self, AccessArgs, CanIArgs};
-use holdfast_cli::cluster::ClusterArgs;
-use holdfast_cli::config::ConfigArgs;
-use holdfast_cli::elect::ElectArgs;
 use holdfast_cli::gossip_sim::GossipSimArgs;
-use holdfast_cli::lock::LockArgs;
-use holdfast_cli::namespace::NamespaceArgs;
-use holdfast_cli::run::{finish, run_client_command};
-use holdfast_cli::session::SessionArgs;
+use holdfast_cli::run::finish;
 use holdfast_cli::target::GlobalArgs;
-use holdfast_cli::zookeeper::{self, ZookeeperArgs};
-use holdfast_cli::{cluster, config, elect, failure, gossip_sim, lock, lock_run, namespace, session};
+use holdfast_cli::{commands, failure, gossip_sim, lock_run};
 
 use crate::cli::manual::{CompletionsArgs, ManArgs};
-use crate::cli::standby::StandbyCommand;
 
 /// A distributed lock and config service.
 ///
@@ -60,54 +50,8 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Run a command under a lock, inspect locks, or force a release
-    Lock(LockArgs),
-    /// Read, write, watch and roll back configuration values
-    Config(ConfigArgs),
-    /// Run a command as the leader of an election, or show the leader
-    Elect(ElectArgs),
-    /// List, inspect and end the sessions that own locks and keys
-    Session(SessionArgs),
-    /// Manage namespaces, which separate the locks and keys of teams
-    Namespace(NamespaceArgs),
-    /// Move from ZooKeeper
-    Zookeeper(ZookeeperArgs),
-    /// Manage the tokens, roles, bindings and quotas of a secure cluster
-    ///
-    /// A request is allowed if a binding gives its subject a role that covers it. These commands
-    /// require TLS, and an admin token or the role admin.
-    #[command(after_help = "Example:
-  holdfast access token create ci --role user > ci.token
-  holdfast whoami --token-file ci.token")]
-    Access(AccessArgs),
-    /// Show your subject, roles and quota usage in a secure cluster
-    #[command(after_help = "Examples:
-  holdfast whoami
-  holdfast whoami --token-file ci.token -o json")]
-    Whoami,
-    /// Check whether the policy allows an action
-    ///
-    /// Prints yes and exits with 0, or prints no and exits with 1. In mode permissive, this is
-    /// the decision that mode enforced would make.
-    #[command(after_help = "Examples:
-  holdfast can-i acquire locks/nightly
-  holdfast can-i read 'keys/app/*' -n shop --as sa:billing/worker
-  holdfast can-i backup")]
-    CanI(CanIArgs),
-    /// Bootstrap a cluster, show its status, and manage its members
-    ///
-    /// Members are added and removed one at a time while the cluster serves requests. A change
-    /// that would lose quorum is rejected. If the nodes have admin tokens, every command that
-    /// changes the cluster requires one. If they enforce an access policy, a change requires the
-    /// role admin, and a command that only shows something requires the role monitor.
-    Cluster(ClusterArgs),
-    /// Switch to a standby, which `holdfast serve --standby-of` runs in another region
-    #[command(
-        subcommand,
-        after_help = "Example:
-  holdfast standby switchover http://10.1.0.1:7700"
-    )]
-    Standby(StandbyCommand),
+    #[command(flatten)]
+    Client(commands::Command),
     #[cfg(feature = "server")]
     #[command(flatten)]
     Server(server::Command),
@@ -180,29 +124,7 @@ pub fn run() -> ExitCode {
         Command::Completions(args) => finish(manual::completions(&args, Cli::command())),
         Command::Man(args) => finish(manual::man(&args, self::command())),
         Command::GossipSim(args) => finish(gossip_sim::run(&args)),
-        Command::Lock(args) => run_client_command(globals, async |target| lock::run(args, &target).await),
-        Command::Config(args) => run_client_command(globals, async |target| config::run(args, &target).await),
-        Command::Elect(args) => run_client_command(globals, async |target| elect::run(args, &target).await),
-        Command::Session(args) => {
-            run_client_command(globals, async |target| session::run(args, &target).await)
-        }
-        Command::Zookeeper(args) => {
-            run_client_command(globals, async |target| zookeeper::run(args, &target).await)
-        }
-        Command::Namespace(args) => {
-            run_client_command(globals, async |target| namespace::run(args, &target).await)
-        }
-        Command::Access(args) => run_client_command(globals, async |target| access::run(args, &target).await),
-        Command::Whoami => run_client_command(globals, async |target| access::whoami(&target).await),
-        Command::CanI(args) => run_client_command(globals, async |target| access::can_i(args, &target).await),
-        Command::Cluster(args) => {
-            run_client_command(globals, async |target| cluster::run(args, target).await)
-        }
-        Command::Standby(StandbyCommand::Switchover(args)) => {
-            run_client_command(globals.at(args.url.clone()), async |target| {
-                holdfast_cli::switchover::run(args, target).await
-            })
-        }
+        Command::Client(command) => commands::run(command, globals),
     }
 }
 
