@@ -51,7 +51,7 @@ struct Cli {
 #[derive(Debug, Subcommand)]
 enum Command {
     #[command(flatten)]
-    Client(commands::Command),
+    Client(Box<commands::Command>),
     #[cfg(feature = "server")]
     #[command(flatten)]
     Server(server::Command),
@@ -124,7 +124,7 @@ pub fn run() -> ExitCode {
         Command::Completions(args) => finish(manual::completions(&args, Cli::command())),
         Command::Man(args) => finish(manual::man(&args, self::command())),
         Command::GossipSim(args) => finish(gossip_sim::run(&args)),
-        Command::Client(command) => commands::run(command, globals),
+        Command::Client(command) => commands::run(*command, globals),
     }
 }
 
