@@ -252,7 +252,25 @@ pub(super) async fn write_prefix(actor: &Actor) -> Option<()> {
     Some(())
 }
 
+/// Changes the schema in the midst of rollbacks, so that it overtakes one that has already been validated.
 pub(super) async fn change_schema(actor: &Actor) {
+    let roll_back = async || {
+        loop {
+            let (key, options) = (random_key(SCHEMA_PREFIX), WriteOptions::default());
+            let to = RollbackRequest { to_revision: model().revision };
+            if let Ok(written) = actor.client.rollback_config(NAMESPACE, &key, &to, &options).await {
+                check_restored(&key, to.to_revision, written.value.mod_revision);
+            }
+        }
+    };
+    tokio::select! {
+        () = put_or_delete_schema(actor) => {}
+        () = roll_back() => {}
+    }
+    tokio::time::sleep(random_ms(0..6_000)).await;
+}
+
+async fn put_or_delete_schema(actor: &Actor) {
     if random_bool(0.7) {
         let schema =
             json!({ "title": super::unique_id("schema"), "properties": { "ok": { "const": true } } });
@@ -264,5 +282,4 @@ pub(super) async fn change_schema(actor: &Actor) {
             .timed(Prompt, "the removal of a schema", actor.client.delete_schema(NAMESPACE, SCHEMA_PREFIX))
             .await;
     }
-    tokio::time::sleep(random_ms(0..6_000)).await;
 }
