@@ -272,10 +272,9 @@ impl Driver {
             self.syncing.push(Box::pin(async move { drop(log.wait_synced().await) }));
         }
         let is_member = status.membership.members.contains_key(&status.node) && !handle.is_removed();
-        for (node, address) in handle.inner.health.members.lock().take_due(now, status, is_member) {
+        for poll in handle.inner.health.members.lock().take_due(now, status, is_member) {
             let handle = handle.clone();
-            self.running
-                .push(Box::pin(async move { handle.poll_member(node, address).map(|()| None).await }));
+            self.running.push(Box::pin(async move { handle.poll_member(poll).map(|()| None).await }));
         }
     }
 

@@ -14,9 +14,9 @@ use holdfast_storage::record::RecordKind;
 
 use crate::codec::{Encoded, Malformed, PayloadReader, put_text};
 use crate::disk::disk_report_of;
-use crate::health::HealthProblem;
 use crate::health::clock::{ClockComparison, ClockReading, ClockSample};
 use crate::health::verdict::{Condition, Conditions, Impairment};
+use crate::health::{HealthProblem, PACKET_BYTES_MAX};
 use crate::replication::network::decode_response;
 use crate::{DiskReport, Handle, Status};
 
@@ -77,6 +77,14 @@ impl Encoded for HealthReport {
     }
 }
 
+/// A request for the report of one member.
+pub(super) struct Poll {
+    node: NodeId,
+    address: String,
+    /// The size of its body, which the member ignores.
+    padding: usize,
+}
+
 /// The results of polling one member.
 #[derive(Debug, Default)]
 pub(super) struct PolledMember {
@@ -111,26 +119,25 @@ impl MemberReports {
         }
     }
 
-    /// Returns the members to poll now with their addresses.
-    pub(super) fn take_due(
-        &mut self,
-        now: AwakeTime,
-        status: &Status,
-        is_member: bool,
-    ) -> Vec<(NodeId, String)> {
+    /// Returns the polls to send now.
+    pub(super) fn take_due(&mut self, now: AwakeTime, status: &Status, is_member: bool) -> Vec<Poll> {
         let members = &status.membership.members;
         self.0.retain(|node, _| is_member && members.contains_key(node));
         let mut due = Vec::new();
         for (node, member) in members.iter().filter(|(node, _)| is_member && **node != status.node) {
             let polled = self.0.entry(*node).or_default();
-            let period = if status.leader == Some(*node) { POLL_PERIOD / 2 } else { POLL_PERIOD };
+            let leads = status.leader == Some(*node);
+            let period = if leads { POLL_PERIOD / 2 } else { POLL_PERIOD };
             // A new member is polled at once, because it counts for no quorum until it has reported.
             let is_due = polled.polled_at.is_none_or(|at| period <= now - at + READ_PERIOD / 2);
             if is_due && !polled.is_polling {
+                // A link that drops full packets passes small calls again on each new connection. So after a failure, only a
+                // full packet shows that the leader is reachable.
+                let padding = if leads && polled.is_response_due { PACKET_BYTES_MAX } else { 0 };
                 polled.polled_at = Some(now);
                 polled.is_polling = true;
                 polled.is_response_due = true;
-                due.push((*node, member.peer.clone()));
+                due.push(Poll { node: *node, address: member.peer.clone(), padding });
             }
         }
         due
@@ -212,14 +219,14 @@ impl Handle {
         HealthReport { clock: health.clock.read(), stall }
     }
 
-    pub(super) async fn poll_member(&self, node: NodeId, address: String) {
+    pub(super) async fn poll_member(&self, Poll { node, address, padding }: Poll) {
         let pool = &self.inner.pool;
         let health = &self.inner.health;
         // The pool may know a newer address than the membership does.
         let peer = pool.latest(node).unwrap_or_else(|| pool.peer(node, &address));
         let sent = health.clock.read();
-        let result =
-            peer.call(CallChannel::Append, KIND_HEALTH, Bytes::new(), 2 * health.timeouts.stall).await;
+        let body = Bytes::from(vec![0; padding]);
+        let result = peer.call(CallChannel::Append, KIND_HEALTH, body, 2 * health.timeouts.stall).await;
         let received = health.clock.read();
         let disk = if result.is_ok() {
             tokio::join!(disk_report_of(&peer), self.poll_space(node, &peer)).0
