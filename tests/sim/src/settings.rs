@@ -73,6 +73,8 @@ pub enum Focus {
     RestartedFollower,
     /// Messages reach a leader in a later term.
     LateMessages,
+    /// A follower shuts down while the responses to its forwarded requests are missing.
+    StoppedForwarder,
     /// A standby follows for a short while, and is promoted.
     Promotion,
     /// An administrator switches between two regions, by plan and by force.
@@ -95,7 +97,7 @@ impl Focus {
             Self::RestartedFollower => {
                 &[Feature::Keys, Feature::Prefixes, Feature::Schemas, Feature::Watches]
             }
-            Self::LateMessages => &[Feature::SingleAttempts],
+            Self::LateMessages | Self::StoppedForwarder => &[Feature::SingleAttempts],
             Self::Promotion | Self::Regions | Self::Restores => &[Feature::Keys, Feature::Standby],
             Self::HungDisks => &[Feature::Locks, Feature::LateKeepalives],
             Self::SlowValidation => &[Feature::Locks, Feature::Schemas],

@@ -215,6 +215,7 @@ pub fn find_bugs(names: &[String], focus: Option<Focus>, first: u64, seeds: u64)
             "removal-ignores-lag" => Some(Focus::HungFollower),
             "result-depends-on-batch" | "watch-past-skipped" => Some(Focus::RestartedFollower),
             "forward-not-bound-to-term" => Some(Focus::LateMessages),
+            "unknown-reported-as-refused" => Some(Focus::StoppedForwarder),
             "locks-share-write-lane" => Some(Focus::SlowValidation),
             _ => None,
         });

@@ -100,6 +100,7 @@ pub async fn on_all_nodes(cluster: &'static Cluster) {
         Some(Focus::DeafLeader) => return deaf_leader(cluster).await,
         Some(Focus::RestartedFollower) => return on_follower(cluster, Stop).await,
         Some(Focus::LateMessages) => return late_messages(cluster).await,
+        Some(Focus::StoppedForwarder) => return stopped_forwarder(cluster).await,
         Some(Focus::Promotion | Focus::Regions | Focus::Restores) => return,
         None => (kind, expectation),
     };
@@ -150,6 +151,18 @@ pub async fn late_messages(cluster: &'static Cluster) {
         drop(late);
         sleep(ms(300)).await;
     }
+}
+
+async fn stopped_forwarder(cluster: &'static Cluster) {
+    let leader = model().log.leader();
+    let Some(follower) = model().log.voters().into_iter().find(|host| *host != leader) else { return };
+    Expectation::Nothing.begin();
+    let _cut = Fault::cut(cluster, &[(leader, follower)]);
+    tokio::join!(workloads::claim_at_once(cluster), async {
+        sleep(random_ms(0..300)).await;
+        let _stop = Fault::begin(cluster, Stop, vec![follower]);
+        sleep(secs(8)).await;
+    });
 }
 
 pub async fn resize(cluster: &Cluster) {

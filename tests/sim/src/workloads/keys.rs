@@ -254,19 +254,18 @@ pub(super) async fn write_prefix(actor: &Actor) -> Option<()> {
 
 /// Changes the schema in the midst of rollbacks, so that it overtakes one that has already been validated.
 pub(super) async fn change_schema(actor: &Actor) {
-    let roll_back = async || {
-        loop {
-            let (key, options) = (random_key(SCHEMA_PREFIX), WriteOptions::default());
+    let roll_back = async {
+        for _ in 0..4 {
+            let key = random_key(SCHEMA_PREFIX);
             let to = RollbackRequest { to_revision: model().revision };
-            if let Ok(written) = actor.client.rollback_config(NAMESPACE, &key, &to, &options).await {
+            if let Ok(written) =
+                actor.client.rollback_config(NAMESPACE, &key, &to, &WriteOptions::default()).await
+            {
                 check_restored(&key, to.to_revision, written.value.mod_revision);
             }
         }
     };
-    tokio::select! {
-        () = put_or_delete_schema(actor) => {}
-        () = roll_back() => {}
-    }
+    tokio::join!(put_or_delete_schema(actor), roll_back);
     tokio::time::sleep(random_ms(0..6_000)).await;
 }
 
