@@ -212,7 +212,7 @@ pub fn find_bugs(names: &[String], focus: Option<Focus>, first: u64, seeds: u64)
             "hung-leader-stays" => Some(Focus::HungLeader),
             "starved-leader-stays" => Some(Focus::StarvedLeader),
             "probe-displaces-appends" => Some(Focus::UnreachableFollower),
-            "removal-ignores-lag" => Some(Focus::HungFollower),
+            "removal-ignores-lag" | "stalled-follower-ready" => Some(Focus::HungFollower),
             "result-depends-on-batch" | "watch-past-skipped" => Some(Focus::RestartedFollower),
             "forward-not-bound-to-term" => Some(Focus::LateMessages),
             "unknown-reported-as-refused" => Some(Focus::StoppedForwarder),
